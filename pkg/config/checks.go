@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
 )
 
 // checks has the checks that the tags "check" and "keys" name. Each returns "", or what the value must be. The caller
@@ -35,6 +37,7 @@ var checks = map[string]func(string) string{
 	"sysctl":      sysctl,
 	"oneLine":     oneLine,
 	"module":      matches(`^[A-Za-z0-9_-]{1,55}( +[!-~]+)*$`, "want the name of a kernel module, perhaps followed by parameters"),
+	"kernelArg":   kernelArg,
 	"address":     address,
 	"host":        host,
 	"domain":      domain,
@@ -232,6 +235,16 @@ var sysctlKey = compiled(`^[A-Za-z0-9_-]+([./][A-Za-z0-9_:*-]+)+$`)
 
 func sysctl(v string) string {
 	return unless(len(v) <= 255 && sysctlKey().MatchString(v), "want the name of a kernel parameter such as net.ipv4.ip_forward")
+}
+
+var kernelWord = compiled(`^[A-Za-z0-9][A-Za-z0-9_.-]*(=[A-Za-z0-9_.,:;/@+=!-]*)?$`)
+
+// kernelArg wants a word that GRUB passes on unchanged. Rollbacks depend on panic, and the configuration must not change itself.
+func kernelArg(v string) string {
+	if name, _, _ := strings.Cut(v, "="); name == "panic" || strings.HasPrefix(name, "cairn.") || len(cmdline.Parse(v).Config()) > 0 {
+		return "Cairn sets or reads this argument itself; remove it"
+	}
+	return unless(kernelWord().MatchString(v), "want one argument such as usbcore.autosuspend=-1, without spaces and quotes")
 }
 
 var zoneName = compiled(`^[A-Za-z0-9_+-]{1,14}(/[A-Za-z0-9_+-]{1,14}){0,2}$`)

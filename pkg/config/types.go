@@ -54,6 +54,8 @@ type Cairn struct {
 	Sysctls map[string]string `yaml:"sysctls,omitempty" k3os:"" keys:"sysctl" check:"oneLine"`
 	// Modules are kernel modules, with parameters if needed: "loop max_loop=16".
 	Modules []string `yaml:"modules,omitempty" k3os:"" check:"module"`
+	// KernelArgs are added to the kernel command line of every release: "usbcore.autosuspend=-1".
+	KernelArgs []string `yaml:"kernel_args,omitempty" check:"kernelArg"`
 	// DNSNameservers are used if neither Network nor DHCP names any.
 	DNSNameservers []string `yaml:"dns_nameservers,omitempty" k3os:"" check:"address"`
 	NTPServers     []string `yaml:"ntp_servers,omitempty" k3os:"" check:"host"`

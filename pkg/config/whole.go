@@ -3,6 +3,7 @@ package config
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -16,6 +17,9 @@ func (m *merger) checkWhole(c *Config) {
 	}
 	m.checkNetworks(c.Cairn.Cluster, c.Cairn.ServerURL == "")
 	m.checkUpgrades(c.Cairn)
+	if len(strings.Join(c.Cairn.KernelArgs, " ")) > 400 { // GRUB reads them from one sector
+		m.problem("want at most 400 characters in all", "cairn", "kernel_args")
+	}
 	if zone, ok := c.Cairn.Labels[zoneLabel]; ok && c.Cairn.Cluster.Zone != "" && zone != c.Cairn.Cluster.Zone {
 		m.problem("the label "+zoneLabel+" says another zone; want it once", "cairn", "cluster", "zone")
 	}

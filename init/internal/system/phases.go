@@ -3,11 +3,15 @@ package system
 import (
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/reset"
 	"github.com/cairn-os/cairn/pkg/boot/sequence"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/linux/kmsg"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
@@ -35,6 +39,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 	noteRepairs := func(context.Context) error { return m.data.errors.note(repairsFile, time.Now()) } // once the clock is right
 	loadModules := func(context.Context) error { return m.devices.load(m.config.Cairn.Modules) }
 	swap := func(ctx context.Context) error { return startSwap(ctx, &m.devices, &m.commands) }
+	arguments := func(context.Context) error { return keepArguments(m) }
 	slots := func() bool { _, ok := m.opt.Line.Get("cairn.slot"); return m.opt.Container && ok }
 	return []sequence.Phase{
 		{Name: "file systems", Run: mountPseudo, Timeout: time.Minute, RunWhen: hardware},
@@ -60,6 +65,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "ssh keys", Run: m.setUpSSH, Timeout: 2 * time.Minute, Policy: sequence.Report},
 		{Name: "firewall", Run: m.loadFirewall, Timeout: 30 * time.Second, Policy: sequence.Report},
 		{Name: "network", Run: m.startNetwork, Timeout: networkTimeout + 30*time.Second, Policy: sequence.Report},
+		{Name: "kernel arguments", Run: arguments, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "commands", Run: m.runCommands, Policy: sequence.Report, Timeout: commandTimeout},
 		{Name: "services", Run: m.startServices, Timeout: time.Minute},
 	}
@@ -136,6 +142,27 @@ func (m *machine) setSysctls(context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// keepArguments hands cairn.kernel_args to GRUB, and restarts the machine if they are new. A release on trial leaves them alone: the
+// restart would cost it a try.
+func keepArguments(m *machine) error {
+	if m.seedErr != nil || m.slot.current() != nil {
+		return nil
+	}
+	running, err := os.ReadFile(cmdline.Path)
+	if err != nil {
+		return err
+	}
+	restart, err := bootloader.New(bootloader.Dir{Path: bootloader.Mount}).KeepArguments(m.config.Cairn.KernelArgs, string(running))
+	if err != nil {
+		return fmt.Errorf("cairn.kernel_args: %w", err)
+	}
+	if restart {
+		m.log.Print("the kernel arguments have changed: the machine restarts to use them")
+		m.request(power.Reboot)
+	}
+	return nil
 }
 
 func (m *machine) writeFiles(context.Context) error {

@@ -24,6 +24,8 @@ const (
 	State2   = "cairn/state2.env"   // the other copy
 	Trial    = "cairn/trial.env"    // the report of a trial boot
 	Watchdog = "cairn/watchdog.env" // how GRUB arms the watchdog for a trial
+
+	KernelArguments = "cairn/args.env" // the owner's, and how often GRUB still tries them
 )
 
 const (

@@ -57,6 +57,12 @@ func (s Status) judge() Verdict {
 	case s.Config != nil && s.Config.Problem != "":
 		return Verdict{Problem: "the configuration is wrong, and an earlier one is in use", Advice: "Correct what stands below, and restart the machine."}
 	}
+	for _, p := range s.Phases {
+		// The network keeps trying after its phase. What the other phases could not do stays undone.
+		if p.Error != "" && p.Name != "network" {
+			return Verdict{Problem: "the boot's phase " + p.Name + " failed: " + p.Error, Advice: "Correct that, and restart the machine."}
+		}
+	}
 	return Verdict{Well: true}
 }
 

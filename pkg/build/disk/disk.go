@@ -238,7 +238,7 @@ func (s Spec) systemFiles() ([]fatFile, error) {
 		{"seed/README.TXT", []byte(seedText)},
 		{"cairn/gap1", gap}, {StateFiles[0], first},
 		{"cairn/gap2", gap}, {StateFiles[1], second},
-		{"cairn/gap3", gap}, {bootloader.Trial, empty}, {bootloader.Watchdog, empty},
+		{"cairn/gap3", gap}, {bootloader.Trial, empty}, {bootloader.Watchdog, empty}, {bootloader.KernelArguments, empty},
 		{"cairn/gap4", gap},
 	}, nil
 }
