@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/build/disk"
 )
 
 // TestVMKernelArguments gives a machine an argument that works, upgrades it, and gives it one with which its kernel panics.
@@ -30,4 +31,16 @@ func TestVMKernelArguments(t *testing.T) {
 	says("Command line: .*cairn.slot=b .* "+good, `slot a \(confirmed\)`) // without a server the new release does not stay
 	command(t, s.VM, fmt.Sprintf(set, "rdinit=/none"))
 	says("restarts to use them", "Kernel panic", "Kernel panic", "Kernel panic", "runs without them", "services started")
+}
+
+// largeSectors gives a machine that is off a disk with sectors of 4096 bytes.
+func largeSectors(t *testing.T, m *VM) {
+	t.Helper()
+	if err := disk.ForLargeSectors(m.Disk()); err != nil {
+		t.Fatal(err)
+	}
+	m.o.Drive = []string{
+		"-drive", "if=none,id=disk,format=raw,cache=writethrough,file=" + m.Disk(),
+		"-device", "virtio-blk-pci,drive=disk,bootindex=1,logical_block_size=4096,physical_block_size=4096",
+	}
 }

@@ -133,7 +133,7 @@ func (s Spec) write(ctx context.Context, f *os.File, id identity) error {
 	if err := f.Truncate(partition.DiskSize(parts)); err != nil {
 		return err
 	}
-	if err := writeTable(f, parts, id); err != nil {
+	if err := writeTable(f, parts, id, sectorSize); err != nil {
 		return err
 	}
 	if s.Recipe.BIOS {
@@ -173,12 +173,12 @@ func find(parts []partition.Partition, name string) partition.Partition {
 	return p
 }
 
-func writeTable(f *os.File, parts []partition.Partition, id identity) error {
-	table := &gpt.Table{LogicalSectorSize: sectorSize, PhysicalSectorSize: sectorSize, GUID: id.uuid("disk"), ProtectiveMBR: true}
+func writeTable(f *os.File, parts []partition.Partition, id identity, sector int) error {
+	table := &gpt.Table{LogicalSectorSize: sector, PhysicalSectorSize: sector, GUID: id.uuid("disk"), ProtectiveMBR: true}
 	for _, p := range parts {
 		table.Partitions = append(table.Partitions, &gpt.Partition{
 			Index: p.Number, Name: p.Name, Type: gpt.Type(p.Type), GUID: id.uuid(p.Name),
-			Start: uint64(p.Start) / sectorSize, End: uint64(p.Start+p.Size)/sectorSize - 1, Size: uint64(p.Size),
+			Start: uint64(p.Start) / uint64(sector), End: uint64(p.Start+p.Size)/uint64(sector) - 1, Size: uint64(p.Size),
 		})
 	}
 	storage, err := file.New(f, false).Writable()
@@ -186,6 +186,27 @@ func writeTable(f *os.File, parts []partition.Partition, id identity) error {
 		return err
 	}
 	return table.Write(storage, partition.DiskSize(parts))
+}
+
+// ForLargeSectors changes a PC's image for disks that have only sectors of 4096 bytes. A partition table counts in sectors, so it
+// needs another one; the partitions stay as they are. Only UEFI starts such disks.
+func ForLargeSectors(image string) (err error) {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	old := make([]byte, partition.MiB)
+	if _, err := f.ReadAt(old, 0); err != nil {
+		return err
+	}
+	parts := partition.Table(true)
+	for _, at := range []int64{0, partition.DiskSize(parts) - partition.MiB} {
+		if _, err := f.WriteAt(make([]byte, partition.MiB), at); err != nil {
+			return err
+		}
+	}
+	return writeTable(f, parts, sha256.Sum256(old), 4096)
 }
 
 // writeBIOS writes GRUB's core image into its partition and the boot code

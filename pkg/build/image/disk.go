@@ -209,6 +209,20 @@ func (b *Builder) compress(ctx context.Context, raw string) (string, error) {
 	return to, disk.Copy(filepath.Join(dir, "disk.img.zst"), to)
 }
 
+// LargeSectors writes out/<target>/disk-4k.img.zst, the image for disks with sectors of 4096 bytes, and adds it to the summary.
+func (b *Builder) LargeSectors(ctx context.Context, out *Output) error {
+	raw := filepath.Join(b.Dir(), "disk-4k.img")
+	if err := disk.Copy(out.Disk, raw); err != nil {
+		return err
+	}
+	defer os.Remove(raw)
+	if err := disk.ForLargeSectors(raw); err != nil {
+		return err
+	}
+	out.Summary += "  for disks with sectors of 4096 bytes: " + raw + ".zst\n"
+	return disk.Compress(ctx, raw, raw+".zst")
+}
+
 // describe writes the summary and, of what is to be given away, the manifest.
 func (b *Builder) describe(p *parts, ramdisk string, out *Output) error {
 	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Manifest: p.root.Manifest}

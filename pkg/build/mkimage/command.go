@@ -21,6 +21,7 @@ func command() *cobra.Command {
 
 func imageCommand() *cobra.Command {
 	var o image.Options
+	var largeSectors bool
 	cmd := &cobra.Command{
 		Use:     "image [TARGET]",
 		Short:   "Build the image of a target into out/TARGET/",
@@ -35,6 +36,9 @@ func imageCommand() *cobra.Command {
 				return err
 			}
 			out, err := b.Image(cmd.Context(), true)
+			if err == nil && largeSectors {
+				err = b.LargeSectors(cmd.Context(), out)
+			}
 			if err != nil {
 				return err
 			}
@@ -42,6 +46,7 @@ func imageCommand() *cobra.Command {
 			return nil
 		},
 	}
+	cmd.Flags().BoolVar(&largeSectors, "4k", false, "also write disk-4k.img.zst, for disks that have only sectors of 4096 bytes")
 	cmd.Flags().StringVar(&o.Out, "out", "out", "directory of the outputs")
 	cmd.Flags().StringVar(&o.Version, "version", "", "version to stamp the image with (default: the tree's own)")
 	cmd.Flags().StringVar(&o.Keys, "keys", "", "folder of the keys whose releases the image trusts (default: development keys)")

@@ -76,6 +76,9 @@ func (m Mount) Apply(root string) error {
 		}
 	}
 	err := unix.Mount(m.Source, target, m.Type, m.Flags, m.Data)
+	if m.Type == "vfat" && errors.Is(err, unix.EINVAL) {
+		err = m.throughLoop(target)
+	}
 	if err != nil && m.Optional && (errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENOENT)) {
 		return nil
 	}
@@ -83,6 +86,35 @@ func (m Mount) Apply(root string) error {
 		return fmt.Errorf("mount %s: %w", m, err)
 	}
 	return nil
+}
+
+// throughLoop mounts the source by a loop device, which has sectors of 512 bytes. Linux refuses a FAT whose sectors are smaller than
+// those of its disk. The device passes flushes on, and goes away with the mount; see loop(4).
+func (m Mount) throughLoop(target string) error {
+	control, err := os.Open("/dev/loop-control")
+	if err != nil {
+		return err
+	}
+	defer control.Close()
+	number, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)
+	if err != nil {
+		return err
+	}
+	source, err := os.OpenFile(m.Source, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer source.Close()
+	loop, err := os.OpenFile(fmt.Sprintf("/dev/loop%d", number), os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	config := unix.LoopConfig{Fd: uint32(source.Fd()), Size: 512, Info: unix.LoopInfo64{Flags: unix.LO_FLAGS_AUTOCLEAR}}
+	if err := unix.IoctlLoopConfigure(int(loop.Fd()), &config); err != nil {
+		return err
+	}
+	return unix.Mount(loop.Name(), target, m.Type, m.Flags, m.Data)
 }
 
 // done reports whether target already shows what m would mount.
