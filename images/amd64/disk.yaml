@@ -19,3 +19,17 @@ cmdline: >-
   reserve_mem=256K:64M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1 console=tty0 console=ttyS0,115200
+
+# Updates that the kernel loads into the processor first of all. Intel's do not
+# compress and have 15 MB, so only those of its small processors are here: Atom,
+# Celeron and Pentium J and N, N100. Their boards rarely get new firmware.
+microcode:
+  packages: [amd64-microcode, intel-microcode, iucode-tool-]
+  files:
+    AuthenticAMD: [usr/lib/firmware/amd-ucode/*.bin]
+    GenuineIntel:
+      - usr/lib/firmware/intel-ucode/06-37-*     # Bay Trail
+      - usr/lib/firmware/intel-ucode/06-[459]c-* # Braswell, Apollo Lake, Jasper Lake
+      - usr/lib/firmware/intel-ucode/06-7a-*     # Gemini Lake
+      - usr/lib/firmware/intel-ucode/06-96-*     # Elkhart Lake
+      - usr/lib/firmware/intel-ucode/06-be-*     # Alder Lake-N

@@ -37,6 +37,11 @@ const (
 type Recipe struct {
 	BIOS    bool   `yaml:"bios"`    // add a BIOS boot partition
 	Cmdline string `yaml:"cmdline"` // of the kernel, for both slots
+	// Microcode names the updates for processors: Debian's packages, and their files by vendor.
+	Microcode struct {
+		Packages []string            `yaml:"packages"`
+		Files    map[string][]string `yaml:"files"`
+	} `yaml:"microcode"`
 }
 
 // ReadRecipe reads a disk.yaml; unknown keys are errors.

@@ -57,7 +57,7 @@ func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 	if err != nil {
 		return nil, err
 	}
-	ramdisk, err := b.initramfs(ctx, p.programs.Files["usr/sbin/init"])
+	ramdisk, err := b.initramfs(ctx, p)
 	if err != nil {
 		return nil, err
 	}
@@ -121,7 +121,8 @@ func relink(target, link string) error {
 	return os.Symlink(target, link)
 }
 
-func (b *Builder) initramfs(ctx context.Context, init string) (string, error) {
+func (b *Builder) initramfs(ctx context.Context, p *parts) (string, error) {
+	init := p.programs.Files["usr/sbin/init"]
 	k, err := b.keyWithCode("initramfs", "build/initramfs")
 	if err != nil {
 		return "", err
@@ -129,12 +130,25 @@ func (b *Builder) initramfs(ctx context.Context, init string) (string, error) {
 	if err := k.File(init); err != nil {
 		return "", err
 	}
+	recipe, err := disk.ReadRecipe(filepath.Join(b.o.Repo, "images", b.o.Target, "disk.yaml"))
+	if err != nil {
+		return "", err
+	}
+	microcode, packages, err := b.archive.Tree(ctx, recipe.Microcode.Packages...)
+	if err != nil {
+		return "", err
+	}
+	p.microcode = packages
+	k.String(microcode, fmt.Sprint(recipe.Microcode.Files)) // the tree is named by its packages
 	dir, err := b.cache.Get(ctx, k, func(_ context.Context, dir string) error {
 		f, err := os.Create(filepath.Join(dir, "initramfs.img"))
 		if err != nil {
 			return err
 		}
 		defer f.Close()
+		if err := initramfs.Microcode(microcode, recipe.Microcode.Files, f); err != nil {
+			return err
+		}
 		if err := initramfs.Build(init, f); err != nil {
 			return err
 		}
@@ -225,7 +239,7 @@ func (b *Builder) LargeSectors(ctx context.Context, out *Output) error {
 
 // describe writes the summary and, of what is to be given away, the manifest.
 func (b *Builder) describe(p *parts, ramdisk string, out *Output) error {
-	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Manifest: p.root.Manifest}
+	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Microcode: p.microcode, Manifest: p.root.Manifest}
 	var text strings.Builder
 	fmt.Fprintf(&text, "Cairn %s for %s: Kubernetes %s, Linux %s\n", p.release.Version, b.o.Target, p.release.Kubernetes, p.release.Kernel)
 	for _, f := range []struct {

@@ -99,11 +99,12 @@ func (b *Builder) StoreEnv(ctx context.Context) ([]string, error) {
 
 // parts are what a disk image, and a machine in namespaces, are made of.
 type parts struct {
-	root     *rootfs.Root
-	kernel   kernel.Kernel // the zero value for a machine in namespaces
-	programs *binaries.Set
-	release  release.Info
-	hello    oci.Image // the demonstration's
+	root      *rootfs.Root
+	kernel    kernel.Kernel // the zero value for a machine in namespaces
+	programs  *binaries.Set
+	release   release.Info
+	hello     oci.Image        // the demonstration's
+	microcode []debian.Package // in the initramfs
 }
 
 // parts builds the programs and the root's tree, and what a machine boots from as well if boots is true: the kernel and
@@ -157,8 +158,9 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 // manifest is manifest.json: what the image is made of.
 type manifest struct {
 	release.Info
-	KernelSource debian.Package `json:"kernel_source"`
-	Sizes        sizes          `json:"sizes"`
+	KernelSource debian.Package   `json:"kernel_source"`
+	Microcode    []debian.Package `json:"microcode"`
+	Sizes        sizes            `json:"sizes"`
 	rootfs.Manifest
 }
 

@@ -5,7 +5,10 @@ package initramfs
 import (
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/klauspost/compress/zstd"
 	"github.com/u-root/u-root/pkg/cpio"
@@ -26,6 +29,32 @@ func Build(initBinary string, w io.Writer) error {
 		return fmt.Errorf("build initramfs around %s: %w", initBinary, err)
 	}
 	return nil
+}
+
+// Microcode writes the archive with updates for processors, which must stand before the one of Build. files maps a vendor, such as
+// GenuineIntel, to patterns of its files below tree. A pattern without a file is an error. The format is that of Linux's
+// Documentation/arch/x86/microcode.rst.
+func Microcode(tree string, files map[string][]string, w io.Writer) error {
+	var all []cpio.Record
+	for _, vendor := range slices.Sorted(maps.Keys(files)) {
+		var joined []byte
+		for _, pattern := range files[vendor] {
+			paths, err := filepath.Glob(filepath.Join(tree, pattern))
+			if err != nil || len(paths) == 0 {
+				return fmt.Errorf("microcode: no file matches %s", pattern)
+			}
+			for _, path := range paths {
+				data, err := os.ReadFile(path)
+				if err != nil {
+					return err
+				}
+				joined = append(joined, data...)
+			}
+		}
+		// Without its folders the kernel does not unpack the file, so it takes no memory.
+		all = append(all, cpio.StaticFile("kernel/x86/microcode/"+vendor+".bin", string(joined), 0o644))
+	}
+	return archive(w, all)
 }
 
 // records is the archive's content. Inode numbers must differ: the kernel
@@ -53,12 +82,16 @@ func write(w io.Writer, all []cpio.Record) error {
 	if err != nil {
 		return err
 	}
-	archive := cpio.Newc.Writer(z)
-	if err := cpio.WriteRecords(archive, all); err != nil {
-		return err
-	}
-	if err := cpio.WriteTrailer(archive); err != nil {
+	if err := archive(z, all); err != nil {
 		return err
 	}
 	return z.Close()
+}
+
+func archive(w io.Writer, all []cpio.Record) error {
+	out := cpio.Newc.Writer(w)
+	if err := cpio.WriteRecords(out, all); err != nil {
+		return err
+	}
+	return cpio.WriteTrailer(out)
 }
