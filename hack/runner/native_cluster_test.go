@@ -37,6 +37,7 @@ func TestNativeCluster(t *testing.T) {
 		return
 	}
 	t.Run("pods reach each other", func(t *testing.T) { testPodNetwork(t, f, c) })
+	t.Run("open ports", func(t *testing.T) { testScan(t, f, c) })
 	t.Run("logs, exec and port-forward", func(t *testing.T) { testFirewalledKubelet(t, f, c) })
 	t.Run("labels and taints follow", func(t *testing.T) { testDeclared(t, f, c) })
 	t.Run("refusals", func(t *testing.T) { testRefusals(t, f) })

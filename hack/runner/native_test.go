@@ -75,6 +75,7 @@ func TestNativeMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Run("open ports", func(t *testing.T) { expectOpen(t, m, 2380, 6443, HelloPort) })
 	t.Run("secrets are encrypted at rest", func(t *testing.T) { testSecretAtRest(t, m, cluster, state) })
 	t.Run("restore", func(t *testing.T) { testRestore(t, m, cluster) })
 	t.Run("kill -9", func(t *testing.T) {

@@ -16,15 +16,7 @@ import (
 func TestVMShop(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "init", "pkg/store/space", "kernel-config")
-	built := builtImage(t)
-	m := newTestVM(t, built, VMOptions{})
-	power(t, m)
-	cluster, err := Access(within(t, bootLimit), m, built, m.o.Dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	s := &shopMachine{VM: m, cluster: cluster, image: built.HelloTag}
-	s.ready(t)
+	s := newShopMachine(t, "")
 	for _, tt := range []struct {
 		name string
 		run  func(*testing.T)
@@ -45,6 +37,21 @@ type shopMachine struct {
 	*VM
 	cluster *Cluster
 	image   string
+}
+
+// newShopMachine starts a server with a configuration and waits until it is Ready.
+func newShopMachine(t *testing.T, config string) *shopMachine {
+	t.Helper()
+	built := builtImage(t)
+	m := newTestVM(t, built, VMOptions{Config: []byte(config)})
+	power(t, m)
+	cluster, err := Access(within(t, bootLimit), m, built, m.o.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &shopMachine{VM: m, cluster: cluster, image: built.HelloTag}
+	s.ready(t)
+	return s
 }
 
 func (s *shopMachine) ready(t *testing.T) {
