@@ -3,6 +3,8 @@ package runner
 import (
 	"context"
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -10,13 +12,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/image"
-	"github.com/cairn-os/cairn/pkg/build/progress"
 )
 
-// olderKubernetes is of the minor version before the image's: it goes up with that.
-const olderKubernetes = "v1.35.12"
+// olderCommit is a commit with the minor version of Kubernetes before the image's: it moves on with that.
+const olderCommit = "dfdd958"
 
 // TestNativeKubernetesUpgrade takes a cluster from one minor version of Kubernetes to the next, and one server back: both
 // versions serve the same data then. Building the older release takes a quarter of an hour at first.
@@ -45,17 +45,18 @@ func TestNativeKubernetesUpgrade(t *testing.T) {
 	waitPods(ctx, t, f.access(ctx, t, "shop-3"), "older", 5)
 }
 
-// buildOlder builds the release of this source tree with the Kubernetes before its own.
+// buildOlder builds the release of olderCommit, which also has the older store and containerd. Machines in namespaces run no kernel,
+// so it gets the one that is built already.
 func buildOlder(t *testing.T) *image.Output {
 	t.Helper()
-	ctx := progress.NewContext(t.Context(), progress.New(t.Output()))
-	b, err := image.New(ctx, image.Options{
-		Repo: "../..", Out: t.TempDir(), Version: "0.0.9-dev", Change: image.Change{Programs: binaries.Change{Kubernetes: olderKubernetes}},
-	})
-	if err != nil {
-		t.Fatal(err)
+	dir := t.TempDir()
+	const script = `git clone -q ../.. "$1" && git -C "$1" checkout -q "$2" && cp ../../kernel-config/* "$1/kernel-config" &&
+		"$1/build.sh" image --version 0.0.9-dev`
+	build := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", dir, olderCommit)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build %s: %v\n%s", olderCommit, err, out)
 	}
-	older, err := b.Image(ctx, false)
+	older, err := image.Load(filepath.Join(dir, "out/amd64"))
 	if err != nil {
 		t.Fatal(err)
 	}

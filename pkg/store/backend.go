@@ -35,7 +35,7 @@ type Options struct {
 	Confirm func(ctx context.Context) error
 }
 
-// Backend is the key-value store. It implements kine's server.Backend. Where that interface leaves something open, Backend does
+// Backend is the key-value store. It implements Source. Where that interface leaves something open, Backend does
 // what kine's own backends do.
 //
 // Only one Backend may write to a database at a time, because it knows the current revision from its own writes. A second one
@@ -61,8 +61,6 @@ type Backend struct {
 	stopped chan struct{}
 	tasks   sync.WaitGroup
 }
-
-var _ server.Backend = (*Backend)(nil)
 
 // Open prepares the database and starts the Backend's goroutines.
 func Open(ctx context.Context, o Options) (*Backend, error) {
@@ -199,7 +197,7 @@ func advance(a *atomic.Int64, to int64) bool {
 	}
 }
 
-// Start implements server.Backend; Open has done the work.
+// Start implements Source; Open has done the work.
 func (b *Backend) Start(context.Context) error { return nil }
 
 // read calls fn with the revision to answer for: the given one, or for 0 the current one, which it returns. If the answer depends
@@ -356,16 +354,13 @@ func (b *Backend) write(ctx context.Context, w write) (outcome, error) {
 
 // Watch sends changes to a range from revision on. Revision 0 means from now on. If the revision is before the compact revision,
 // the result has an error.
-func (b *Backend) Watch(ctx context.Context, key, end string, revision int64) server.WatchResult {
+func (b *Backend) Watch(ctx context.Context, key, end string, revision int64) WatchResult {
 	if compacted := b.compacted.Load(); revision > 0 && revision < compacted {
-		return server.WatchResult{CurrentRevision: b.current.Load(), CompactRevision: compacted}
+		return WatchResult{CompactRevision: compacted}
 	}
 	events, errs := b.feed.watch(ctx, newRange(key, end), revision)
-	return server.WatchResult{CurrentRevision: b.current.Load(), Events: events, Errorc: errs}
+	return WatchResult{Events: events, Errorc: errs}
 }
-
-// WaitForSyncTo returns when every watch has received all changes up to revision.
-func (b *Backend) WaitForSyncTo(revision int64) { b.feed.waitFor(context.Background(), revision) }
 
 // CurrentRevision returns the revision of the last acknowledged write, or a newer one.
 func (b *Backend) CurrentRevision(ctx context.Context) (int64, error) {

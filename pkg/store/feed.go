@@ -29,7 +29,7 @@ const (
 	behindBuffer = 4
 	behindLook   = 10 * time.Millisecond
 	// stallLimit is how long a watcher may take nothing while others wait
-	// for it in WaitForSyncTo.
+	// for it in WaitFor.
 	stallLimit = 20 * time.Second
 	// announcedBytes bounds the rows that the writer has told of and that are
 	// not yet published.

@@ -11,9 +11,12 @@ import (
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -43,7 +46,7 @@ type Server struct {
 // NewServer returns a Server for b.
 func NewServer(b Source) *Server {
 	s := &Server{
-		KVServerBridge: server.New(b, "unix", notifyInterval, etcdVersion),
+		KVServerBridge: server.New(kineBackend{b}, "unix", notifyInterval, etcdVersion),
 		source:         b, stopping: make(chan struct{}),
 	}
 	s.grpc = grpc.NewServer(
@@ -65,9 +68,24 @@ func NewServer(b Source) *Server {
 	return s
 }
 
+// kineBackend completes a Source for kine's front. That calls neither method, because Server answers Watch and RangeStream itself.
+type kineBackend struct{ Source }
+
+func (kineBackend) Watch(context.Context, int64) (none server.WatchResult) { return }
+
+func (kineBackend) ListStream(context.Context, string, string, int64, int64, bool) (none server.ListResult) {
+	return
+}
+
+// RangeStream answers as etcd 3.6 does, and the API server lists in pages instead. During an upgrade the leader may be an older store
+// at any moment, so this way must work in any case.
+func (s *Server) RangeStream(*etcdserverpb.RangeRequest, etcdserverpb.KV_RangeStreamServer) error {
+	return status.Error(codes.Unimplemented, "store: RangeStream is not served; use Range")
+}
+
 // limitSize refuses requests that are too large, with etcd's limit and error.
 func limitSize(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-	if m, ok := req.(interface{ Size() int }); ok && m.Size() > maxRequestBytes {
+	if m, ok := req.(proto.Message); ok && proto.Size(m) > maxRequestBytes {
 		return nil, rpctypes.ErrGRPCRequestTooLarge
 	}
 	return next(ctx, req)
@@ -84,6 +102,32 @@ func (s *Server) Put(ctx context.Context, r *etcdserverpb.PutRequest) (*etcdserv
 		return nil, err
 	}
 	return &etcdserverpb.PutResponse{Header: &etcdserverpb.ResponseHeader{Revision: rev}}, nil
+}
+
+// Txn is kine's, but for two kinds of deletion that the API server does not use. kine (v0.17.8) counts a missing key as deleted, and
+// with PrevKv it returns a wrong revision or panics.
+func (s *Server) Txn(ctx context.Context, r *etcdserverpb.TxnRequest) (*etcdserverpb.TxnResponse, error) {
+	var deletion *etcdserverpb.DeleteRangeRequest
+	if n := len(r.Success); n > 0 {
+		deletion = r.Success[n-1].GetRequestDeleteRange()
+	}
+	if deletion.GetPrevKv() {
+		return nil, server.ErrNotSupported
+	}
+	if deletion == nil || len(r.Compare)+len(r.Failure) > 0 || len(r.Success) != 2 || r.Success[0].GetRequestRange() == nil {
+		return s.KVServerBridge.Txn(ctx, r)
+	}
+	rev, kv, ok, err := s.source.Delete(ctx, string(deletion.Key), 0)
+	if err != nil {
+		return nil, err
+	}
+	deleted := &etcdserverpb.DeleteRangeResponse{Header: header(rev)}
+	if ok && kv != nil {
+		deleted.Deleted = 1
+	}
+	return &etcdserverpb.TxnResponse{Header: header(rev), Succeeded: ok, Responses: []*etcdserverpb.ResponseOp{
+		{Response: &etcdserverpb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: deleted}},
+	}}, nil
 }
 
 // Range lists a page as of one revision, and returns that revision. kine's own Range (v0.16.4) counts the rest after it has

@@ -7,10 +7,22 @@ import (
 	"github.com/k3s-io/kine/pkg/server"
 )
 
-// Source is what a Server serves: kine's Backend, and what Server needs to put a key and to report the progress of watches
-// correctly.
+// Source is what a Server serves: the reads and writes of kine's Backend, and what Server needs to put a key and to serve
+// watches.
 type Source interface {
-	server.Backend
+	Start(ctx context.Context) error
+	Get(ctx context.Context, key string, revision int64, keysOnly bool) (int64, *server.KeyValue, error)
+	List(ctx context.Context, key, end string, limit, revision int64, keysOnly bool) (int64, []*server.KeyValue, error)
+	Count(ctx context.Context, key, end string, revision int64) (int64, int64, error)
+	Create(ctx context.Context, key string, value []byte, lease int64) (int64, error)
+	Update(ctx context.Context, key string, value []byte, revision, lease int64) (int64, *server.KeyValue, bool, error)
+	Delete(ctx context.Context, key string, revision int64) (int64, *server.KeyValue, bool, error)
+	Compact(ctx context.Context, revision int64) (int64, error)
+	CurrentRevision(ctx context.Context) (int64, error)
+	DbSize(ctx context.Context) (int64, error)
+
+	// Watch sends the changes to a range from revision on, until ctx ends.
+	Watch(ctx context.Context, key, end string, revision int64) WatchResult
 	// Put writes a key whether or not it exists and returns the revision.
 	Put(ctx context.Context, key string, value []byte, lease int64) (int64, error)
 	// Head returns the newest revision that watches may be told of.
@@ -21,6 +33,13 @@ type Source interface {
 	WaitFor(ctx context.Context, revision int64)
 }
 
+// WatchResult is a watch that has begun. If CompactRevision is not 0, its start was compacted, and it has no channels.
+type WatchResult struct {
+	CompactRevision int64
+	Events          <-chan []*server.Event // closed at the end
+	Errorc          <-chan error           // holds why, if the watch failed
+}
+
 var _ Source = (*Backend)(nil)
 
 // Head returns the newest committed revision known.
@@ -29,7 +48,7 @@ func (b *Backend) Head() int64 { return b.current.Load() }
 // Compacted returns the compact revision.
 func (b *Backend) Compacted() int64 { return b.compacted.Load() }
 
-// WaitFor does what WaitForSyncTo does, until ctx ends.
+// WaitFor returns when every watch has received all changes up to revision, or ctx has ended.
 func (b *Backend) WaitFor(ctx context.Context, revision int64) { b.feed.waitFor(ctx, revision) }
 
 // History is a log of changes in a database that has no Backend.
@@ -65,13 +84,13 @@ func (f *Feed) Run(ctx context.Context) {
 // Notify tells the Feed that the head of the History has moved.
 func (f *Feed) Notify() { f.feed.notify() }
 
-// Watch implements server.Backend.
-func (f *Feed) Watch(ctx context.Context, key, end string, revision int64) server.WatchResult {
+// Watch implements Source.
+func (f *Feed) Watch(ctx context.Context, key, end string, revision int64) WatchResult {
 	if compacted := f.history.Compacted(); revision > 0 && revision < compacted {
-		return server.WatchResult{CurrentRevision: f.history.Head(), CompactRevision: compacted}
+		return WatchResult{CompactRevision: compacted}
 	}
 	events, errs := f.feed.watch(ctx, newRange(key, end), revision)
-	return server.WatchResult{CurrentRevision: f.history.Head(), Events: events, Errorc: errs}
+	return WatchResult{Events: events, Errorc: errs}
 }
 
 // WaitPublished returns when the Feed has read all changes up to revision, or ctx has ended. The History may then drop older ones.

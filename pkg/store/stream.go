@@ -183,7 +183,7 @@ func (s *stream) create(ctx context.Context, r *etcdserverpb.WatchCreateRequest)
 }
 
 // serve sends the events of a watch until it ends.
-func (s *stream) serve(w *streamed, result server.WatchResult) error {
+func (s *stream) serve(w *streamed, result WatchResult) error {
 	if result.CompactRevision != 0 {
 		return server.ErrCompacted
 	}
@@ -207,7 +207,7 @@ func (s *stream) serve(w *streamed, result server.WatchResult) error {
 }
 
 // ending returns why the channel of events was closed.
-func ending(result server.WatchResult) error {
+func ending(result WatchResult) error {
 	select {
 	case err := <-result.Errorc:
 		return err

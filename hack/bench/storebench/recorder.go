@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // samples is how many objects of a resource are kept for each purpose.
@@ -46,7 +47,7 @@ func (r *recorder) note(m message) error {
 			return nil
 		}
 		var w pb.WatchRequest
-		if err := w.Unmarshal(m.data); err != nil {
+		if err := proto.Unmarshal(m.data, &w); err != nil {
 			return err
 		}
 		if c := w.GetCreateRequest(); c != nil {
@@ -82,7 +83,7 @@ func (r *recorder) resource(key []byte) *Resource {
 
 func (r *recorder) read(request []byte) error {
 	var req pb.RangeRequest
-	if err := req.Unmarshal(request); err != nil {
+	if err := proto.Unmarshal(request, &req); err != nil {
 		return err
 	}
 	switch res := r.resource(req.Key); {
@@ -102,10 +103,10 @@ func (r *recorder) read(request []byte) error {
 func (r *recorder) write(request, answer []byte) error {
 	var req pb.TxnRequest
 	var resp pb.TxnResponse
-	if err := req.Unmarshal(request); err != nil {
+	if err := proto.Unmarshal(request, &req); err != nil {
 		return err
 	}
-	if err := resp.Unmarshal(answer); err != nil {
+	if err := proto.Unmarshal(answer, &resp); err != nil {
 		return err
 	}
 	if !resp.Succeeded || len(req.Success) != 1 || len(req.Compare) != 1 || req.Compare[0].Target != pb.Compare_MOD {

@@ -103,7 +103,7 @@ func Build(ctx context.Context, o Options) (_ *Set, err error) {
 	if err != nil {
 		return nil, err
 	}
-	from, err := o.tree(ctx)
+	from, err := o.tree()
 	if err != nil {
 		return nil, err
 	}

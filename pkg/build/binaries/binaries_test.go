@@ -45,37 +45,13 @@ func TestReplaceKubernetes(t *testing.T) {
 	const mod = "replace (\n\tk8s.io/api => k8s.io/api v0.36.4\n)\n\nrequire (\n\tk8s.io/api v0.36.4\n\tk8s.io/kms v0.36.4 // indirect\n" +
 		"\tk8s.io/streaming v0.36.4\n\tk8s.io/klog/v2 v2.140.0\n\tk8s.io/kubernetes v1.36.4\n\tk8s.io/x v0.36.40\n\tsigs.k8s.io/other v0.36.4\n)\n"
 	const want = "replace (\n\tk8s.io/api => k8s.io/api v0.36.3\n)\n\nrequire (\n\tk8s.io/api v0.36.3\n\tk8s.io/kms v0.36.3 // indirect\n" +
-		"\tk8s.io/streaming v0.36.4\n\tk8s.io/klog/v2 v2.140.0\n\tk8s.io/kubernetes v1.36.3\n\tk8s.io/x v0.36.40\n\tsigs.k8s.io/other v0.36.4\n)\n"
+		"\tk8s.io/streaming v0.36.3\n\tk8s.io/klog/v2 v2.140.0\n\tk8s.io/kubernetes v1.36.3\n\tk8s.io/x v0.36.40\n\tsigs.k8s.io/other v0.36.4\n)\n"
 	if got, err := replaceKubernetes(mod, "v1.36.3"); got != want || err != nil {
 		t.Errorf("replaceKubernetes = %q, %v; want %q", got, err, want)
 	}
 	for _, bad := range [][2]string{{mod, "1.36.3"}, {"module x\n", "v1.36.3"}} {
 		if _, err := replaceKubernetes(bad[0], bad[1]); err == nil {
 			t.Errorf("replaceKubernetes(%q, %q): no error", bad[0], bad[1])
-		}
-	}
-}
-
-// TestEdit wants an edit to find its text exactly once: sources that changed
-// since would be compiled without it, or with more than it means.
-func TestEdit(t *testing.T) {
-	dir := t.TempDir()
-	name := filepath.Join(dir, "x.go")
-	for _, row := range []struct {
-		text, want string
-		ok         bool
-	}{
-		{"a = *b\n", "a = b\n", true},
-		{"a = b\n", "a = b\n", false},
-		{"a = *b\nc = *b\n", "a = *b\nc = *b\n", false},
-	} {
-		if err := os.WriteFile(name, []byte(row.text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		err := edit{module: "m", file: "x.go", old: "*b", new: "b"}.apply(dir)
-		got, readErr := os.ReadFile(name)
-		if string(got) != row.want || (err == nil) != row.ok || readErr != nil {
-			t.Errorf("%q became %q, %v, %v; want %q", row.text, got, err, readErr, row.want)
 		}
 	}
 }
@@ -90,7 +66,7 @@ func TestChangedFile(t *testing.T) {
 	o := Options{Repo: "../../..", Cache: c}.withDefaults()
 	for _, text := range []string{"", "\nvar _ int = `no number`\n"} {
 		o.Change = Change{File: "pkg/upgrade/release/release.go", Text: text}
-		from, err := o.tree(t.Context())
+		from, err := o.tree()
 		if err != nil {
 			t.Fatal(err)
 		}

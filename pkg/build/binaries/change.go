@@ -15,7 +15,7 @@ import (
 // Change is in what programs differ from what the source tree says, so that the
 // update between the two can be measured. The tree is not touched.
 type Change struct {
-	Kubernetes string // its version in place of go.mod's, such as "v1.36.3"
+	Kubernetes string // another patch version in place of go.mod's, such as "v1.36.3"
 	File       string // of the source tree, to which Text is added at the end
 	Text       string
 }
@@ -28,7 +28,7 @@ type tree struct {
 }
 
 // tree returns the source tree with the change that o asks for.
-func (o Options) tree(ctx context.Context) (tree, error) {
+func (o Options) tree() (tree, error) {
 	repo, err := filepath.Abs(o.Repo)
 	if err != nil {
 		return tree{}, err
@@ -40,7 +40,7 @@ func (o Options) tree(ctx context.Context) (tree, error) {
 	if err := os.MkdirAll(t.out, 0o755); err != nil {
 		return tree{}, err
 	}
-	return t, errors.Join(t.changeFile(repo, o.Change), t.changeKubernetes(ctx, o.Change.Kubernetes))
+	return t, errors.Join(t.changeFile(repo, o.Change), t.changeKubernetes(o.Change.Kubernetes))
 }
 
 // changeFile has the go command read another text in place of a file's.
@@ -67,7 +67,7 @@ func (t *tree) changeFile(repo string, c Change) error {
 
 // changeKubernetes writes a go.mod with another version of Kubernetes. The go
 // command adds what go.sum lacks then, and checks it as for any new dependency.
-func (t *tree) changeKubernetes(ctx context.Context, version string) error {
+func (t *tree) changeKubernetes(version string) error {
 	if version == "" {
 		return nil
 	}
@@ -85,10 +85,7 @@ func (t *tree) changeKubernetes(ctx context.Context, version string) error {
 	}
 	t.mod = filepath.Join(t.out, "go.mod")
 	t.flags = append(t.flags, "-mod=mod", "-modfile="+t.mod)
-	if err := errors.Join(os.WriteFile(t.mod, []byte(changed), 0o644), os.WriteFile(filepath.Join(t.out, "go.sum"), sums, 0o644)); err != nil {
-		return err
-	}
-	return t.adapt(ctx, version[:strings.LastIndexByte(version, '.')])
+	return errors.Join(os.WriteFile(t.mod, []byte(changed), 0o644), os.WriteFile(filepath.Join(t.out, "go.sum"), sums, 0o644))
 }
 
 // Before returns the patch version before the one of Kubernetes that programs
@@ -107,10 +104,6 @@ func Before(ctx context.Context, o Options) (string, error) {
 	return fmt.Sprintf("v1.%s.%d", minor, n-1), nil
 }
 
-// shared are the modules of Kubernetes that containerd builds on, too. They stay
-// as they are: before 1.36 Kubernetes did not have them.
-var shared = regexp.MustCompile(`^\s*k8s\.io/(cri-streaming|streaming) `)
-
 // replaceKubernetes puts a version into the text of a go.mod. The modules that
 // Kubernetes stages have the same one with a 0 in front: v0.36.3 for v1.36.3.
 func replaceKubernetes(mod, version string) (string, error) {
@@ -121,7 +114,7 @@ func replaceKubernetes(mod, version string) (string, error) {
 	same := regexp.MustCompile(`( v[01]\.)` + regexp.QuoteMeta(strings.Fields(old)[0]) + `(\s)`)
 	var b strings.Builder
 	for line := range strings.Lines(mod) {
-		if strings.HasPrefix(strings.TrimSpace(line), "k8s.io/") && !shared.MatchString(line) {
+		if strings.HasPrefix(strings.TrimSpace(line), "k8s.io/") {
 			line = same.ReplaceAllString(line, "${1}"+version[len("v1."):]+"${2}")
 		}
 		b.WriteString(line)

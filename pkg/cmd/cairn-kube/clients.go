@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"os"
 
@@ -44,5 +45,5 @@ func ctr(args []string) error {
 			return err
 		}
 	}
-	return ctrapp.New().Run(args)
+	return ctrapp.New().Run(context.Background(), args)
 }

@@ -85,7 +85,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go o.serveReady(ctx, log, ready)
-	err = command.App().RunContext(ctx, []string{"containerd", "--config", o.ConfigFile})
+	err = command.App().Run(ctx, []string{"containerd", "--config", o.ConfigFile})
 	// Stopped before it serves, containerd returns the error of its context.
 	if err != nil && asked.Err() == nil {
 		return fmt.Errorf("containerd ended: %w", err)

@@ -94,7 +94,6 @@ func controllerManagerArguments(o Options) []string {
 		"--leader-elect=false", // Cairn's own lease decides; upstream would end the process
 		"--secure-port=0",      // no port at all: the apiserver's /metrics tells about the whole process
 		"--profiling=false",
-		"--controllers=*,-cloud-node-lifecycle-controller,-service-lb-controller,-node-route-controller",
 		"--controller-shutdown-timeout=" + (controllersGrace * 3 / 5).String(),
 		"--use-service-account-credentials=true", // each controller with the rights of its own role
 		"--kube-api-qps=200",                     // the default of 20 delays the start by seconds: 40 accounts get tokens

@@ -62,11 +62,8 @@ func (b *backend) Compacted() int64 { return b.history.Compacted() }
 // WaitFor implements store.Source.
 func (b *backend) WaitFor(ctx context.Context, revision int64) { b.feed.WaitFor(ctx, revision) }
 
-// WaitForSyncTo does what WaitFor does, without an end.
-func (b *backend) WaitForSyncTo(revision int64) { b.feed.WaitFor(context.Background(), revision) }
-
 // Watch serves a watch from the table, because kine's own watches lose changes (DESIGN.md).
-func (b *backend) Watch(ctx context.Context, key, end string, revision int64) server.WatchResult {
+func (b *backend) Watch(ctx context.Context, key, end string, revision int64) store.WatchResult {
 	return b.feed.Watch(ctx, key, end, revision)
 }
 
@@ -177,6 +174,9 @@ func (b *backend) Update(ctx context.Context, key string, value []byte, revision
 func (b *backend) Delete(ctx context.Context, key string, revision int64) (int64, *server.KeyValue, bool, error) {
 	for range attempts {
 		rev, kv, ok, err := b.Backend.Delete(ctx, key, revision)
+		if err == nil && !ok && kv != nil && revision == 0 { // kine always wants the revision
+			rev, kv, ok, err = b.Backend.Delete(ctx, key, kv.ModRevision)
+		}
 		if err != nil || kv != nil {
 			b.history.observe(rev, ok)
 			return rev, kv, ok, b.toEtcd(err)

@@ -50,7 +50,10 @@ func (b *backend) toEtcd(err error) error {
 		b.outages.note("")
 		return nil
 	}
-	if _, ok := status.FromError(err); ok {
+	if s, ok := status.FromError(err); ok {
+		if s.Code() == codes.Unavailable { // kine (v0.17.8) reports every failed write so, with the driver's text
+			return status.Error(s.Code(), b.endpoint.redact(s.Message()))
+		}
 		return err
 	}
 	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {

@@ -339,5 +339,8 @@ func scan(rows *sql.Rows) (*server.Event, error) {
 	}
 	prev.Key, prev.CreateRevision, prev.Lease = e.KV.Key, e.KV.CreateRevision, e.KV.Lease
 	e.PrevKV = &prev
+	if e.Delete {
+		e.KV.CreateRevision = 0 // as etcd's
+	}
 	return e, nil
 }

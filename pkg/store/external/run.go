@@ -110,7 +110,7 @@ func (e *endpoint) connect(ctx context.Context, c Config, closing *sync.WaitGrou
 		// Only the apiserver compacts, as with etcd, and exactly up to the revision that it names. It keeps five minutes of
 		// history.
 		CompactInterval: 0, CompactMinRetain: 0,
-		CompactTimeout: compactTimeout, CompactBatchSize: compactBatch, PollBatchSize: pollBatch,
+		CompactTimeout: compactTimeout, CompactBatchSize: compactBatch, PollBatchSize: pollBatch, PollInterval: observeInterval,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %s", e, e.explainSetup(err))

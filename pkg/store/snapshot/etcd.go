@@ -9,6 +9,7 @@ import (
 	"github.com/k3s-io/kine/pkg/server"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"google.golang.org/protobuf/proto"
 )
 
 // The buckets of etcd 3.6 (server/v3/storage/schema). Those about members,
@@ -90,20 +91,20 @@ func marshalKeyValue(kv *server.KeyValue) ([]byte, error) {
 		Key: []byte(kv.Key), Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision,
 		Version: kv.Version, Lease: kv.Lease,
 	}
-	return out.Marshal()
+	return proto.Marshal(&out)
 }
 
 // marshalLease returns the lease of a key of ours: in kine's front its id is
 // its time to live in seconds.
 func marshalLease(ttl int64) (key, value []byte, err error) {
-	value, err = (&leasepb.Lease{ID: ttl, TTL: ttl}).Marshal()
+	value, err = proto.Marshal(&leasepb.Lease{ID: ttl, TTL: ttl})
 	return binary.BigEndian.AppendUint64(nil, uint64(ttl)), value, err
 }
 
 // parseLease returns a lease's id and the seconds that it was granted for.
 func parseLease(key, value []byte) (id, ttl int64, err error) {
 	var l leasepb.Lease
-	if err := l.Unmarshal(value); err != nil {
+	if err := proto.Unmarshal(value, &l); err != nil {
 		return 0, 0, fmt.Errorf("lease %x: %w", key, err)
 	}
 	if len(key) != 8 || int64(binary.BigEndian.Uint64(key)) != l.ID {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/k3s-io/kine/pkg/server"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // Info describes a snapshot.
@@ -176,13 +177,13 @@ func (s *Snapshot) readHistory(key, value []byte) error {
 	return nil
 }
 
-func parseChange(key, value []byte) (etcdRevision, mvccpb.KeyValue, error) {
-	var kv mvccpb.KeyValue
+func parseChange(key, value []byte) (etcdRevision, *mvccpb.KeyValue, error) {
+	kv := new(mvccpb.KeyValue)
 	at, err := parseRevision(key)
 	if err != nil {
 		return at, kv, err
 	}
-	if err := kv.Unmarshal(value); err != nil {
+	if err := proto.Unmarshal(value, kv); err != nil {
 		return at, kv, fmt.Errorf("revision %d: %w", at.main, err)
 	}
 	if !at.deleted && len(kv.Key) > 0 && (kv.ModRevision != at.main || kv.CreateRevision <= 0 || kv.CreateRevision > at.main || kv.Version <= 0) {
@@ -227,7 +228,7 @@ func (s *Snapshot) Rows() iter.Seq2[*server.KeyValue, error] {
 			if len(kv.Key) == 0 || at.deleted || s.latest[string(kv.Key)].at != at {
 				return nil
 			}
-			if !yield(s.row(&kv), nil) {
+			if !yield(s.row(kv), nil) {
 				return errStop
 			}
 			return nil
