@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 )
 
@@ -33,9 +34,14 @@ func TestVMKernelArguments(t *testing.T) {
 	says("restarts to use them", "Kernel panic", "Kernel panic", "Kernel panic", "runs without them", "services started")
 }
 
-// largeSectors gives a machine that is off a disk with sectors of 4096 bytes.
-func largeSectors(t *testing.T, m *VM) {
-	t.Helper()
+// TestVMLargeSectors takes a machine whose disk has sectors of 4096 bytes to a new release and back. GRUB and Linux both write the
+// slot state on the way.
+func TestVMLargeSectors(t *testing.T) {
+	lane.Require(t, "vm")
+	lane.Long(t, "pkg/build/disk", "pkg/linux/mount", "pkg/linux/blockdev")
+	s, _ := newShop(t, lonelyAgent)
+	m := s.VM
+	m.o.Firmware = vm.UEFI
 	if err := disk.ForLargeSectors(m.Disk()); err != nil {
 		t.Fatal(err)
 	}
@@ -43,4 +49,8 @@ func largeSectors(t *testing.T, m *VM) {
 		"-drive", "if=none,id=disk,format=raw,cache=writethrough,file=" + m.Disk(),
 		"-device", "virtio-blk-pci,drive=disk,bootindex=1,logical_block_size=4096,physical_block_size=4096",
 	}
+	power(t, m)
+	expect(t, m, "was grown to the end", `slot a \(confirmed\)`)
+	command(t, m, "cairnctl upgrade")
+	expect(t, m, "tries left after this one: 2", `slot b \(trial\)`, `slot a \(confirmed\)`)
 }

@@ -122,9 +122,6 @@ func newUpgrader(t *testing.T, built *image.Output, r *releases, firmware vm.Fir
 	}
 	m := newTestVM(t, built, VMOptions{Pace: pace, Firmware: firmware, Config: fmt.Appendf(nil,
 		"cairn: {upgrade: {source: %s}, health: {settle: 10s, deadline: %s}}\n", r.url, 5*time.Minute)})
-	if firmware == vm.UEFI {
-		largeSectors(t, m)
-	}
 	power(t, m)
 	api, err := Access(within(t, bootLimit), m, built, m.o.Dir)
 	if err != nil {
@@ -174,8 +171,7 @@ func (m *VM) says(t *testing.T, pattern string, from int, limit time.Duration) (
 	return line, next
 }
 
-// TestVMUpgrade brings version 2 to a machine that serves a page, by both firmwares, and goes back from it by command. The
-// disk of the machine with UEFI has sectors of 4096 bytes.
+// TestVMUpgrade brings version 2 to a machine that serves a page, by both firmwares, and goes back from it by command.
 func TestVMUpgrade(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/upgrade", "pkg/boot/slot", "pkg/boot/bootloader")
