@@ -70,6 +70,7 @@ func containerdText() []byte {
 
 [plugins.'io.containerd.cri.v1.runtime'.cni]
   bin_dirs = ['/usr/libexec/cni']
+  use_internal_loopback = true
   conf_dir = %q
 `, pauseImage, path.Dir(cniFile))
 }

@@ -65,11 +65,9 @@ var goPrograms = []program{
 	{"usr/bin/crictl", "sigs.k8s.io/cri-tools/cmd/crictl"},
 	{"usr/bin/containerd-shim-runc-v2", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2"},
 	{"usr/libexec/cni/bridge", "github.com/containernetworking/plugins/plugins/main/bridge"},
-	{"usr/libexec/cni/loopback", "github.com/containernetworking/plugins/plugins/main/loopback"},
 	{"usr/libexec/cni/host-local", "github.com/containernetworking/plugins/plugins/ipam/host-local"},
 	{"usr/libexec/cni/portmap", "github.com/containernetworking/plugins/plugins/meta/portmap"},
 	{"usr/libexec/cni/bandwidth", "github.com/containernetworking/plugins/plugins/meta/bandwidth"},
-	{"usr/libexec/cni/firewall", "github.com/containernetworking/plugins/plugins/meta/firewall"},
 	{"usr/libexec/cni/tuning", "github.com/containernetworking/plugins/plugins/meta/tuning"},
 }
 
