@@ -61,6 +61,11 @@ var checks = map[string]func(string) string{
 	"certificateLife": certificateLife,
 	"componentArg":    componentArg,
 
+	"registry":    registry,
+	"mirror":      mirror,
+	"rewriteFrom": matches(`^\^?\(\.[*+]\)\$?$`, wantPrefix),
+	"rewriteTo":   matches(`^([a-z0-9][a-z0-9._-]*/)+\$1$`, wantPrefix),
+
 	"source":          source,
 	"channel":         matches(`^[a-z0-9]([-a-z0-9]{0,30}[a-z0-9])?$`, "want the name of a channel such as stable: at most 32 lower-case letters, digits and -"),
 	"upgradeInterval": within("5m", "720h", "6h"),
@@ -241,7 +246,7 @@ var kernelWord = compiled(`^[A-Za-z0-9][A-Za-z0-9_.-]*(=[A-Za-z0-9_.,:;/@+=!-]*)
 
 // kernelArg wants a word that GRUB passes on unchanged. Rollbacks depend on panic, and the configuration must not change itself.
 func kernelArg(v string) string {
-	if name, _, _ := strings.Cut(v, "="); name == "panic" || strings.HasPrefix(name, "cairn.") || len(cmdline.Parse(v).Config()) > 0 {
+	if name, _, _ := strings.Cut(v, "="); name == "panic" || name == "root" || name == "init" || strings.HasPrefix(name, "cairn.") || len(cmdline.Parse(v).Config()) > 0 {
 		return "Cairn sets or reads this argument itself; remove it"
 	}
 	return unless(kernelWord().MatchString(v), "want one argument such as usbcore.autosuspend=-1, without spaces and quotes")

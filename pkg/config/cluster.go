@@ -33,6 +33,8 @@ type Cluster struct {
 	Flannel string `yaml:"flannel,omitempty" check:"flannel"`
 	// TLSSANs are further names and addresses under which clients reach the apiserver.
 	TLSSANs []string `yaml:"tls_sans,omitempty" check:"host"`
+	// VirtualIP is a free address of the servers' network. One server at a time has it, for the API and for load balancers.
+	VirtualIP string `yaml:"virtual_ip,omitempty" check:"nodeIP"`
 	// NodeIP are the machine's addresses to use, one per family. Empty: those of the default route.
 	NodeIP []string `yaml:"node_ip,omitempty" check:"nodeIP"`
 	// Zone is the machine's failure domain. The store spreads its voters over the zones. It must be a valid label

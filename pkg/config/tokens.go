@@ -59,6 +59,9 @@ func Warnings(c *Config, line cmdline.Line) []string {
 			all = append(all, fmt.Sprintf("cairn.%s has less than %d characters and can be guessed; it admits %s: %s", t.key, minSecret, t.admits, makeSecret))
 		}
 	}
+	if c.EffectiveRole() != RoleServer && (len(c.Cairn.Cluster.Disable) > 0 || c.Cairn.Cluster.VirtualIP != "") {
+		all = append(all, "cairn.cluster.disable and virtual_ip count only on servers, which decide for the whole cluster: set them there")
+	}
 	return all
 }
 

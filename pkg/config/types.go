@@ -67,6 +67,8 @@ type Cairn struct {
 	Datastore Datastore `yaml:"datastore,omitempty"`
 	Upgrade   Upgrade   `yaml:"upgrade,omitempty" whole:""`
 	Health    Health    `yaml:"health,omitempty"`
+	// Registries are mirrors of and credentials for the registries of container images.
+	Registries Registries `yaml:"registries,omitempty"`
 }
 
 // Network is the machine's network. Without Interfaces it uses DHCP on every wired interface.

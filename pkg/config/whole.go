@@ -16,6 +16,7 @@ func (m *merger) checkWhole(c *Config) {
 		m.checkTokens(c)
 	}
 	m.checkNetworks(c.Cairn.Cluster, c.Cairn.ServerURL == "")
+	m.checkVirtualIP(c.Cairn)
 	m.checkUpgrades(c.Cairn)
 	if len(strings.Join(c.Cairn.KernelArgs, " ")) > 400 { // GRUB reads them from one sector
 		m.problem("want at most 400 characters in all", "cairn", "kernel_args")
@@ -79,6 +80,25 @@ func (m *merger) checkNetworks(c Cluster, first bool) {
 			m.problem("want a pod network and a service network that do not overlap; they are "+
 				pods[i].String()+" and "+services[i].String(), place...)
 		}
+	}
+}
+
+// checkVirtualIP refuses an address that the same configuration gives to something else.
+func (m *merger) checkVirtualIP(c Cairn) {
+	ip, err := netip.ParseAddr(c.Cluster.VirtualIP)
+	if err != nil {
+		return // there is none
+	}
+	networks := slices.Concat(c.Cluster.PodCIDRs(), c.Cluster.ServiceCIDRs())
+	if c.ServerURL == "" {
+		networks = slices.Concat(orDefault(c.Cluster.PodCIDRs(), DefaultPodCIDR), orDefault(c.Cluster.ServiceCIDRs(), DefaultServiceCIDR))
+	}
+	taken := slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(ip) })
+	for _, i := range c.Network.Interfaces {
+		taken = taken || i.Gateway == ip.String() || slices.ContainsFunc(prefixes(i.Addresses), func(p netip.Prefix) bool { return p.Addr() == ip })
+	}
+	if taken {
+		m.problem("belongs to this machine, its gateway, pods or Services; want a free address of the servers' network", "cairn", "cluster", "virtual_ip")
 	}
 }
 

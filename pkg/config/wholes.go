@@ -25,6 +25,8 @@ func whole(t reflect.Type) func(r *reader, n *yaml.Node, path string) {
 		return wholeCluster
 	case reflect.TypeFor[Cairn]():
 		return wholeCairn
+	case reflect.TypeFor[Registries]():
+		return wholeRegistries
 	case reflect.TypeFor[Window]():
 		return wholeWindow
 	case reflect.TypeFor[Health]():
@@ -65,7 +67,11 @@ func wholeFile(r *reader, n *yaml.Node, path string) {
 	if f.Path == "" {
 		r.problem(n, path, "want a path")
 	}
-	if _, err := f.Data(); err != nil {
+	data, err := f.Data()
+	if err == nil && f.Path == K3sRegistries {
+		_, err = parseRegistries("registries.yaml", data)
+	}
+	if err != nil {
 		at := n
 		if content := get(n, "content"); content != nil {
 			at = content

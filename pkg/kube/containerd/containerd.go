@@ -15,6 +15,7 @@ import (
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/command"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -40,6 +41,7 @@ type Options struct {
 	ShimCgroup string
 	ImageDirs  []string // air-gap directories
 	ImageState string   // remembers what was imported
+	Registries config.Registries
 }
 
 // PauseImage is the name of the image baked into the root file system.
@@ -78,7 +80,10 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 			return fmt.Errorf("create directory: %w", err)
 		}
 	}
-	if err := atomicfile.Write(o.ConfigFile, []byte(o.config(h)), 0o600); err != nil {
+	if err := o.writeHosts(); err != nil {
+		return fmt.Errorf("write registries: %w", err)
+	}
+	if err := atomicfile.Write(o.ConfigFile, []byte(o.config(h)+o.registryConfig()), 0o600); err != nil {
 		return err
 	}
 	asked := ctx

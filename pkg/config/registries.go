@@ -1,0 +1,134 @@
+package config
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"net/url"
+	"reflect"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// K3sRegistries is where k3s has its registries.yaml.
+const K3sRegistries = "/etc/rancher/k3s/registries.yaml"
+
+// Registries say where container images come from. The keys are those of k3s's registries.yaml.
+type Registries struct {
+	// Mirrors are listed by the registry in an image's name, or by "*" for all others.
+	Mirrors map[string]Mirror `yaml:"mirrors,omitempty" keys:"registry" whole:""`
+	// Configs are listed by the host and port of a registry or mirror.
+	Configs map[string]Registry `yaml:"configs,omitempty" keys:"registry" whole:""`
+}
+
+// Mirror is where to look for the images of a registry, before the registry itself.
+type Mirror struct {
+	// Endpoint are URLs, in the order in which they are tried. Without a scheme they are https.
+	Endpoint []string `yaml:"endpoint,omitempty" check:"mirror"`
+	// Rewrite puts a prefix before the names of images: {"(.*)": "PREFIX/$1"}. Other rewrites need k3s's patched containerd.
+	Rewrite map[string]string `yaml:"rewrite,omitempty" keys:"rewriteFrom" check:"rewriteTo"`
+}
+
+// Registry is how to talk to a registry or mirror.
+type Registry struct {
+	Auth RegistryAuth `yaml:"auth,omitempty"`
+	TLS  RegistryTLS  `yaml:"tls,omitempty"`
+}
+
+// RegistryAuth is a user with a password, the same as USER:PASSWORD in base64, or a token.
+type RegistryAuth struct {
+	Username      string `yaml:"username,omitempty" check:"oneLine"`
+	Password      string `yaml:"password,omitempty" secret:""`
+	Auth          string `yaml:"auth,omitempty" check:"oneLine" secret:""`
+	IdentityToken string `yaml:"identity_token,omitempty" check:"oneLine" secret:""`
+}
+
+// RegistryTLS names the authority of a registry, and this machine's certificate for it.
+type RegistryTLS struct {
+	CAFile             string `yaml:"ca_file,omitempty" check:"path"`
+	CertFile           string `yaml:"cert_file,omitempty" check:"path"`
+	KeyFile            string `yaml:"key_file,omitempty" check:"path"`
+	InsecureSkipVerify bool   `yaml:"insecure_skip_verify,omitempty"`
+}
+
+// MirrorURL parses an entry of Mirror.Endpoint.
+func MirrorURL(endpoint string) (*url.URL, error) {
+	if !strings.Contains(endpoint, "://") {
+		endpoint = "https://" + endpoint
+	}
+	return url.Parse(endpoint)
+}
+
+func mirror(v string) string {
+	u, err := MirrorURL(v)
+	return unless(err == nil && (u.Scheme == "https" || u.Scheme == "http") && host(u.Hostname()) == "" && u.User == nil && u.RawQuery == "",
+		"want a URL such as https://mirror.example.com:5000; a password belongs below configs")
+}
+
+func registry(v string) string {
+	u, err := url.Parse("//" + v)
+	return unless(v == "*" || err == nil && u.Host == v && host(u.Hostname()) == "", `want a host, perhaps with a port, such as docker.io; or "*"`)
+}
+
+const wantPrefix = `only a prefix can be added; want {"(.*)": "PREFIX/$1"}`
+
+func wholeRegistries(r *reader, n *yaml.Node, path string) {
+	var all Registries
+	if err := n.Decode(&all); err != nil {
+		r.problem(n, path, "not readable")
+	}
+	for name, c := range all.Configs {
+		at, place := get(get(n, "configs"), name), join(join(path, "configs"), keyText(name))
+		if name == "*" && c.Auth != (RegistryAuth{}) {
+			r.problem(at, place, "every registry would get this password; name the registry")
+		}
+		if pair, _ := base64.StdEncoding.DecodeString(c.Auth.Auth); c.Auth.Auth != "" && !strings.Contains(string(pair), ":") ||
+			c.Auth.Password != "" && c.Auth.Username == "" {
+			r.problem(at, place, "want username with password, or auth with USER:PASSWORD in base64")
+		}
+		if (c.TLS.CertFile == "") != (c.TLS.KeyFile == "") {
+			r.problem(at, place, "want cert_file and key_file together")
+		}
+	}
+}
+
+// parseRegistries reads k3s's registries.yaml.
+func parseRegistries(name string, data []byte) (all Registries, err error) {
+	root, err := document(name, data)
+	if errors.Is(err, ErrNoConfig) {
+		return all, nil
+	} else if err != nil {
+		return all, err
+	}
+	r := &reader{file: name}
+	tree := r.object(root, reflect.TypeFor[Registries](), "")
+	if len(r.problems) > 0 {
+		return all, r.problems
+	}
+	err = tree.Decode(&all)
+	return all, err
+}
+
+// WithFile adds the registries of k3s's file at path, if that exists. Those of r win. If the file is wrong, it returns r and the error.
+func (r Registries) WithFile(path string) (Registries, error) {
+	source, err := ReadSource(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	var file Registries
+	if err == nil {
+		file, err = parseRegistries(path, source.Data)
+	}
+	if err != nil {
+		return r, fmt.Errorf("registries: %w", err)
+	}
+	all := Registries{map[string]Mirror{}, map[string]Registry{}}
+	for _, from := range []Registries{file, r} {
+		maps.Copy(all.Mirrors, from.Mirrors)
+		maps.Copy(all.Configs, from.Configs)
+	}
+	return all, nil
+}

@@ -1,0 +1,100 @@
+package containerd
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cairn-os/cairn/pkg/config"
+)
+
+// Docker Hub has one name in images and another one in the network.
+const hubName, hubHost = "docker.io", "registry-1.docker.io"
+
+func (o Options) hostsDir() string { return filepath.Join(filepath.Dir(o.ConfigFile), "registries") }
+
+// quote returns a TOML string; JSON's escapes are valid there.
+func quote(s string) []byte {
+	text, _ := json.Marshal(s) // cannot fail for a string
+	return text
+}
+
+// registryConfig returns the part of containerd's configuration with the credentials. hosts.toml has no place for them.
+func (o Options) registryConfig() string {
+	const table = "plugins.'io.containerd.cri.v1.images'.registry"
+	text := fmt.Sprintf("\n[%s]\n  config_path = %s\n", table, quote(o.hostsDir()))
+	configs := maps.Clone(o.Registries.Configs)
+	if hub, ok := configs[hubName]; ok {
+		configs[hubHost] = cmp.Or(configs[hubHost], hub)
+	}
+	for _, host := range slices.Sorted(maps.Keys(configs)) {
+		if a := configs[host].Auth; a != (config.RegistryAuth{}) {
+			text += fmt.Sprintf("\n[%s.configs.%s.auth]\n  username = %s\n  password = %s\n  auth = %s\n  identitytoken = %s\n",
+				table, quote(host), quote(a.Username), quote(a.Password), quote(a.Auth), quote(a.IdentityToken))
+		}
+	}
+	return text
+}
+
+// writeHosts writes a hosts.toml for each registry; see containerd's docs/hosts.md.
+func (o Options) writeHosts() error {
+	r := o.Registries
+	if err := os.RemoveAll(o.hostsDir()); err != nil {
+		return err
+	}
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(r.Mirrors)), maps.Keys(r.Configs)) {
+		text, err := hosts(r, name)
+		if err != nil {
+			return err
+		}
+		dir := filepath.Join(o.hostsDir(), strings.Replace(name, "*", "_default", 1))
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, "hosts.toml"), []byte(text), 0o600)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// hosts returns the hosts.toml of a registry. containerd asks the registry itself after its mirrors.
+func hosts(r config.Registries, name string) (string, error) {
+	mirror, ok := r.Mirrors[name]
+	if !ok {
+		mirror = r.Mirrors["*"]
+	}
+	text := tlsSettings(r, name) + "[host]\n"
+	for _, endpoint := range mirror.Endpoint {
+		u, err := config.MirrorURL(endpoint)
+		if err != nil {
+			return "", err
+		}
+		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/v2")
+		if to := slices.Sorted(maps.Values(mirror.Rewrite)); len(to) > 0 {
+			u.Path = path.Join(u.Path, strings.TrimSuffix(to[0], "$1"))
+		}
+		if table := fmt.Sprintf("[host.%s]\n", quote(u.String())); !strings.Contains(text, table) {
+			text += table + "capabilities = ['pull', 'resolve']\noverride_path = true\n" + tlsSettings(r, u.Host)
+		}
+	}
+	return text, nil
+}
+
+func tlsSettings(r config.Registries, host string) (text string) {
+	t := cmp.Or(r.Configs[host].TLS, r.Configs["*"].TLS)
+	if t.CAFile != "" {
+		text += fmt.Sprintf("ca = %s\n", quote(t.CAFile))
+	}
+	if t.CertFile != "" {
+		text += fmt.Sprintf("client = [[%s, %s]]\n", quote(t.CertFile), quote(t.KeyFile))
+	}
+	if t.InsecureSkipVerify {
+		text += "skip_verify = true\n"
+	}
+	return text
+}
