@@ -89,6 +89,19 @@ func (s Settings) ServiceIP() netip.Addr {
 	return s.ServiceCIDRs[0].Masked().Addr().Next()
 }
 
+// DNSIPs returns the addresses of the Service kube-system/kube-dns: the tenth of each service CIDR.
+func (s Settings) DNSIPs() []netip.Addr {
+	var all []netip.Addr
+	for _, p := range s.ServiceCIDRs {
+		a := p.Masked().Addr()
+		for range 10 {
+			a = a.Next()
+		}
+		all = append(all, a)
+	}
+	return all
+}
+
 // NodeMask returns the prefix length of each node's share of the pod network p. It is Kubernetes' default, /24 or /64, if the
 // network has room for 16 such shares. In a smaller network a node gets a sixteenth. A larger IPv6 network is divided into 65536
 // shares, which is the most that Kubernetes can count.
