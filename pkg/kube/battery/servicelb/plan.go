@@ -1,0 +1,154 @@
+package servicelb
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/cairn-os/cairn/pkg/boot/firewall"
+)
+
+// k3s's labels. If any node has enableLabel, only those where it is "true" publish. A Service with poolLabel is published only by
+// nodes with the same value.
+const (
+	enableLabel = "svccontroller.k3s.cattle.io/enablelb"
+	poolLabel   = "svccontroller.k3s.cattle.io/lbpool"
+)
+
+// cluster is what the decision depends on.
+type cluster struct {
+	services  []*corev1.Service
+	nodes     []*corev1.Node
+	pods      []*corev1.Pod
+	slices    []*discoveryv1.EndpointSlice
+	virtualIP netip.Addr // not valid: there is none
+}
+
+// outcome is where a Service is published, or else why not.
+type outcome struct {
+	addresses []string
+	problem   string
+}
+
+// port is a port of a node, or of the virtual IP if node is empty.
+type port struct {
+	node     string
+	protocol corev1.Protocol
+	number   int32
+}
+
+// ports names who has each port that is taken.
+type ports map[port]string
+
+// take gives a Service its ports on a node, or says who has one of them.
+func (taken ports) take(s *corev1.Service, node string) (problem string) {
+	for _, p := range s.Spec.Ports {
+		if owner, ok := taken[port{node, p.Protocol, p.Port}]; ok {
+			return fmt.Sprintf("port %d/%s is taken by %s. Choose another port, or another pool of nodes", p.Port, p.Protocol, owner)
+		}
+	}
+	for _, p := range s.Spec.Ports {
+		taken[port{node, p.Protocol, p.Port}] = "the Service " + s.Namespace + "/" + s.Name
+	}
+	return ""
+}
+
+// plan decides about each Service that is ours. A pod's hostPort wins over Services, and an older Service over a newer one.
+func (c cluster) plan() map[*corev1.Service]outcome {
+	ours := slices.DeleteFunc(slices.Clone(c.services), func(s *corev1.Service) bool {
+		return s.Spec.Type != corev1.ServiceTypeLoadBalancer || s.Spec.LoadBalancerClass != nil
+	})
+	slices.SortFunc(ours, func(a, b *corev1.Service) int {
+		// Times are whole seconds. Of two Services of the same second, one that is published stays so.
+		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), len(b.Status.LoadBalancer.Ingress)-len(a.Status.LoadBalancer.Ingress),
+			cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	slices.SortFunc(c.nodes, func(a, b *corev1.Node) int { return cmp.Compare(a.Name, b.Name) })
+	taken, all := c.hostPorts(), map[*corev1.Service]outcome{}
+	for _, s := range ours {
+		all[s] = c.publish(s, taken)
+	}
+	return all
+}
+
+func (c cluster) hostPorts() ports {
+	taken := ports{}
+	for _, pod := range c.pods {
+		if pod.Spec.NodeName == "" || pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed {
+			continue
+		}
+		for _, container := range pod.Spec.Containers {
+			for _, p := range container.Ports {
+				taken[port{pod.Spec.NodeName, p.Protocol, p.HostPort}] = "the pod " + pod.Namespace + "/" + pod.Name
+			}
+		}
+	}
+	return taken
+}
+
+func (c cluster) publish(s *corev1.Service, taken ports) outcome {
+	for _, p := range s.Spec.Ports {
+		for _, own := range firewall.ReservedPorts() {
+			if own.First <= int(p.Port) && int(p.Port) <= own.Last && p.Port != p.NodePort {
+				return outcome{problem: fmt.Sprintf("port %d is not free: %s it on every machine. Choose another port", p.Port, own.Owner)}
+			}
+		}
+	}
+	local := s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	problem := "no Ready node may publish it. Check the labels " + enableLabel + " and " + poolLabel
+	found := map[corev1.NodeAddressType][]string{}
+	for _, node := range c.pool(s) {
+		// The Service keeps its ports on a node without its pods, so that another one does not get them for a moment.
+		if conflict := taken.take(s, node.Name); conflict != "" {
+			problem = conflict
+		} else if local && !c.hasEndpoint(s, node.Name) {
+			problem = "externalTrafficPolicy is Local, and no node that may publish it has a ready pod"
+		} else {
+			for _, a := range node.Status.Addresses {
+				found[a.Type] = append(found[a.Type], a.Address)
+			}
+		}
+	}
+	addresses := found[corev1.NodeExternalIP]
+	if len(addresses) == 0 {
+		addresses = found[corev1.NodeInternalIP]
+	}
+	// The virtual IP is on any server, so it suits neither a pool nor Local.
+	if len(addresses) > 0 && c.virtualIP.IsValid() && !local && s.Labels[poolLabel] == "" && taken.take(s, "") == "" {
+		addresses = slices.Insert(addresses, 0, c.virtualIP.String())
+	}
+	addresses = slices.DeleteFunc(addresses, func(text string) bool {
+		a, err := netip.ParseAddr(text)
+		family := map[bool]corev1.IPFamily{true: corev1.IPv4Protocol, false: corev1.IPv6Protocol}[a.Is4()]
+		return err != nil || !slices.Contains(s.Spec.IPFamilies, family)
+	})
+	if len(addresses) == 0 {
+		return outcome{problem: problem}
+	}
+	return outcome{addresses: addresses}
+}
+
+// pool returns the Ready nodes whose labels let them publish a Service.
+func (c cluster) pool(s *corev1.Service) []*corev1.Node {
+	chosen := slices.ContainsFunc(c.nodes, func(n *corev1.Node) bool { _, ok := n.Labels[enableLabel]; return ok })
+	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *corev1.Node) bool {
+		ready := slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		})
+		return !ready || chosen && n.Labels[enableLabel] != "true" || s.Labels[poolLabel] != "" && s.Labels[poolLabel] != n.Labels[poolLabel]
+	})
+}
+
+func (c cluster) hasEndpoint(s *corev1.Service, node string) bool {
+	return slices.ContainsFunc(c.slices, func(slice *discoveryv1.EndpointSlice) bool {
+		return slice.Namespace == s.Namespace && slice.Labels[discoveryv1.LabelServiceName] == s.Name &&
+			slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
+				return ptr.Deref(e.NodeName, "") == node && ptr.Deref(e.Conditions.Ready, true)
+			})
+	})
+}

@@ -1,0 +1,54 @@
+package servicelb
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+func TestPlan(t *testing.T) {
+	node := func(name, address string) *corev1.Node {
+		return &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{}}, Status: corev1.NodeStatus{
+			Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}},
+			Addresses:  []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: address}, {Type: corev1.NodeInternalIP, Address: "fd00::" + name}},
+		}}
+	}
+	for _, tt := range []struct {
+		name   string
+		change func(*cluster, *corev1.Service)
+		want   string // the addresses, or the problem's first sentence
+	}{
+		{"all nodes", func(*cluster, *corev1.Service) {}, "10.0.0.1 10.0.0.2"},
+		{"IPv6", func(_ *cluster, s *corev1.Service) { s.Spec.IPFamilies[0] = corev1.IPv6Protocol }, "fd00::a fd00::b"},
+		{"not Ready", func(c *cluster, _ *corev1.Service) { c.nodes[0].Status.Conditions = nil }, "10.0.0.2"},
+		{"chosen nodes", func(c *cluster, _ *corev1.Service) { c.nodes[1].Labels[enableLabel] = "true" }, "10.0.0.2"},
+		{"pool", func(c *cluster, s *corev1.Service) { c.nodes[0].Labels[poolLabel], s.Labels[poolLabel] = "x", "x" }, "10.0.0.1"},
+		{"empty pool", func(_ *cluster, s *corev1.Service) { s.Labels[poolLabel] = "x" }, "no Ready node may publish it"},
+		{"external address", func(c *cluster, _ *corev1.Service) { c.nodes[1].Status.Addresses[0].Type = corev1.NodeExternalIP }, "10.0.0.2"},
+		{"virtual IP", func(c *cluster, _ *corev1.Service) { c.virtualIP = netip.MustParseAddr("10.0.0.9") }, "10.0.0.9 10.0.0.1 10.0.0.2"},
+		{"another class", func(_ *cluster, s *corev1.Service) { s.Spec.LoadBalancerClass = new("metallb") }, ""},
+		{"the machine's port", func(_ *cluster, s *corev1.Service) { s.Spec.Ports[0].Port = 22 }, "port 22 is not free: ssh uses it on every machine"},
+		{"a pod's port", func(c *cluster, _ *corev1.Service) {
+			ports := []corev1.ContainerPort{{Protocol: corev1.ProtocolTCP, HostPort: 80}}
+			c.pods = []*corev1.Pod{{Spec: corev1.PodSpec{NodeName: "a", Containers: []corev1.Container{{Ports: ports}}}}}
+		}, "10.0.0.2"},
+		{"an older Service", func(c *cluster, s *corev1.Service) {
+			older := s.DeepCopy()
+			older.Name, s.CreationTimestamp = "zebra", metav1.Now()
+			c.services = append(c.services, older)
+		}, "port 80/TCP is taken by the Service shop/zebra"},
+	} {
+		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "web", Labels: map[string]string{}}, Spec: corev1.ServiceSpec{
+			Type: corev1.ServiceTypeLoadBalancer, IPFamilies: []corev1.IPFamily{corev1.IPv4Protocol}, Ports: []corev1.ServicePort{{Protocol: corev1.ProtocolTCP, Port: 80}},
+		}}
+		c := cluster{services: []*corev1.Service{s}, nodes: []*corev1.Node{node("a", "10.0.0.1"), node("b", "10.0.0.2")}}
+		tt.change(&c, s)
+		o := c.plan()[s]
+		if got, _, _ := strings.Cut(strings.Join(o.addresses, " ")+o.problem, ". "); got != tt.want {
+			t.Errorf("%s: %q; want %q", tt.name, got, tt.want)
+		}
+	}
+}
