@@ -74,7 +74,7 @@ func Clean(dirs ...string) error {
 			errs = append(errs, syncRoutes(familyOf(p.Addr()), p, nil))
 		}
 	}
-	errs = append(errs, removeLinks(append(allDevices(), bridge)), removeMasquerade(context.Background()))
+	errs = append(errs, removeLinks(append(allDevices(), Bridge)), removeMasquerade(context.Background()))
 	remove(wireguardKey)
 	if errors.Join(errs...) == nil {
 		remove(memoryFile)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
@@ -20,10 +21,12 @@ import (
 const (
 	// cniFile is where containerd finds the pod network; the first file of the folder counts.
 	cniFile = "10-cairn.conflist"
-	// bridge connects the node's own pods.
-	bridge = "cni0"
+	// Bridge connects the node's own pods.
+	Bridge = "cni0"
 	// addressDir holds the addresses in use. It is on a tmpfs: after a reboot none is.
 	addressDir = "/run/cairn/cni"
+	// resultDir is where libcni keeps what it has done for each sandbox.
+	resultDir = "/var/lib/cni/results"
 	// memoryFile is in the state folder.
 	memoryFile = "pod-network.json"
 )
@@ -136,7 +139,7 @@ func cniConfig(m memory) ([]byte, error) {
 		"name":       "cairn",
 		"plugins": []object{
 			{
-				"type": "bridge", "bridge": bridge, "isDefaultGateway": true, "forceAddress": true, "hairpinMode": true,
+				"type": "bridge", "bridge": Bridge, "isDefaultGateway": true, "forceAddress": true, "hairpinMode": true,
 				"ipMasq": false, "mtu": m.MTU,
 				"ipam": object{"type": "host-local", "dataDir": addressDir, "ranges": ranges, "routes": routes},
 			},
@@ -146,4 +149,23 @@ func cniConfig(m memory) ([]byte, error) {
 			},
 		},
 	}, "", "  ")
+}
+
+// PodOf returns NAMESPACE/NAME of the pod of this node that has an address. It knows that before the pod starts, and so before the
+// cluster does.
+func PodOf(ip string) (key string, found bool) {
+	lease, _ := os.ReadFile(filepath.Join(addressDir, "cairn", ip)) // host-local's: the sandbox and its interface
+	if len(lease) == 0 {
+		return "", false
+	}
+	text, err := os.ReadFile(filepath.Join(resultDir, "cairn-"+strings.Join(strings.Fields(string(lease)), "-")))
+	var result struct{ CNIArgs [][2]string }
+	if err != nil || json.Unmarshal(text, &result) != nil {
+		return "", false
+	}
+	args := map[string]string{}
+	for _, arg := range result.CNIArgs {
+		args[arg[0]] = arg[1]
+	}
+	return args["K8S_POD_NAMESPACE"] + "/" + args["K8S_POD_NAME"], true
 }
