@@ -140,7 +140,12 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 	if err != nil {
 		return nil, err
 	}
+	crds, err := b.crds(ctx)
+	if err != nil {
+		return nil, err
+	}
 	extra := map[string]string{
+		"usr/share/cairn/traefik":                   crds,
 		"usr/share/cairn/images/pause.tar":          pause.Tar,
 		strings.TrimPrefix(release.AnchorPath, "/"): anchor,
 	}

@@ -1,0 +1,11 @@
+# The CustomResourceDefinitions that Traefik needs, by their file in
+# /usr/share/cairn/traefik. They come from Go modules; sum is as in a go.sum.
+# Traefik's version is also in overlay/usr/share/cairn/traefik/chart/values.yaml.
+traefik-crds.yaml:
+  module: github.com/traefik/traefik/v3@v3.7.13
+  sum: h1:T8wy9KuaFzCkmXCqAzDy7t73pBDR1DHrJe3pqXpNXTw=
+  files: docs/content/reference/dynamic-configuration/kubernetes-crd-definition-v1.yml
+gateway-crds.yaml:
+  module: sigs.k8s.io/gateway-api@v1.6.1
+  sum: h1:mock6phZbI6rvZerwrVNk7hVNymQgHo+6sJ81Ia7ftY=
+  files: config/crd/standard/gateway.networking.k8s.io_[^v]*.yaml
