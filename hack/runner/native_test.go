@@ -79,12 +79,12 @@ func TestNativeMachine(t *testing.T) {
 	t.Run("secrets are encrypted at rest", func(t *testing.T) { testSecretAtRest(t, m, cluster, state) })
 	t.Run("restore", func(t *testing.T) { testRestore(t, m, cluster) })
 	t.Run("kill -9", func(t *testing.T) {
-		for _, name := range []string{"store", "control", "containerd", "node", "cairnd"} {
+		for _, name := range []string{"store", "control", "containerd", "node", "dns", "cairnd"} {
 			t.Run(name, func(t *testing.T) { testKill(t, m, cluster, "KILL", name) })
 		}
 	})
 	t.Run("hang", func(t *testing.T) {
-		testKill(t, m, cluster, "STOP", "store", "control", "containerd", "node", "cairnd")
+		testKill(t, m, cluster, "STOP", "store", "control", "containerd", "node", "dns", "cairnd")
 	})
 	t.Run("power cut", func(t *testing.T) {
 		if err := m.Kill(); err != nil {

@@ -33,6 +33,7 @@ func jobs() []job {
 		{"control plane", []string{"control"}, []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"}},
 		{"node", []string{"node"}, []string{"kubelet", "kube-proxy"}},
 		{"containerd", []string{"containerd"}, []string{"containerd"}},
+		{"DNS", []string{"dns"}, nil},
 		{"init and machine daemon", []string{"init", "cairnd"}, nil},
 	}
 }

@@ -113,7 +113,7 @@ func testLoad(ctx context.Context, t *testing.T, c *cluster, image string) {
 		t.Errorf("%d pauses; want 5", n)
 	}
 	want := map[string][]string{
-		"cairn":   {"init", "cairnd", "store", "control", "node", "containerd"},
+		"cairn":   {"init", "cairnd", "store", "control", "node", "containerd", "dns"},
 		"vanilla": {"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubelet", "kube-proxy", "containerd"},
 	}[c.kind.name()]
 	for _, name := range want {

@@ -53,15 +53,22 @@ func directories() []directory {
 		{"/var/lib/cairn", 0o700}, {"/var/lib/cairn/config", 0o700}, {generation.Dir, 0o700}, {"/var/lib/cairn/config.d", 0o700},
 		{"/var/lib/cairn/images", 0o700}, {"/var/lib/cairn/ssh", 0o700}, {crashlog.Kept, 0o700}, {"/var/lib/cairn/network", 0o700},
 		{"/var/lib/cairn/store", 0o700}, {"/var/lib/cairn/server", 0o700}, {"/var/lib/cairn/node", 0o700}, {"/var/lib/cairn/containerd", 0o700},
+		{"/var/lib/cairn/server/manifests", 0o700}, {"/var/lib/cairn/server/static", 0o700}, {"/var/lib/cairn/storage", 0o700},
+		{"/var/lib/rancher/k3s/server", 0o700},
 		{"/var/lib/kubelet", 0o700}, {"/var/log", 0o755}, {"/var/log/pods", 0o755}, {"/var/log/containers", 0o755},
 		{"/var/cache", 0o755}, {"/var/tmp", 0o1777}, {"/var/home", 0o755}, {"/var/opt", 0o755}, {"/var/local", 0o755},
 		{"/run/cairn", 0o755}, {"/run/cairn/log", 0o700}, {"/run/cairn/notify", 0o700}, {"/run/lock", 0o755},
 	}
 }
 
-// links are for programs that know only the old paths.
+// links are for programs and people that know only the old paths, or k3s's.
 func links() [][2]string {
-	return [][2]string{{"/run", "/var/run"}, {"/run/lock", "/var/lock"}}
+	return [][2]string{
+		{"/run", "/var/run"}, {"/run/lock", "/var/lock"},
+		{"/var/lib/cairn/server/manifests", "/var/lib/rancher/k3s/server/manifests"},
+		{"/var/lib/cairn/server/static", "/var/lib/rancher/k3s/server/static"},
+		{"/var/lib/cairn/storage", "/var/lib/rancher/k3s/storage"},
+	}
 }
 
 // persistent are the directories of the root in which owners may keep files.

@@ -87,13 +87,18 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			OOMScore: -998, MemoryLimit: memory{8, 64 * mib, 1024 * mib}.of(total), GOGC: 30, StopGrace: 15 * time.Second, MainOnly: true,
 		},
 		{
+			// It ends if the cluster has this battery off. node starts it again when that changes.
+			Name: "dns", Argv: []string{"/usr/bin/cairn-kube", "dns", "--config", conf}, Notify: true, Oneshot: true, After: []string{"join"},
+			OOMScore: -940, MemoryLimit: memory{5, 48 * mib, 256 * mib}.of(total), GOGC: 30,
+		},
+		{
 			Name: "cairnd", Argv: []string{"/usr/bin/cairnd", "--config", conf}, Notify: true,
 			OOMScore: -960, MemoryLimit: memory{4, 24 * mib, 128 * mib}.of(total), GOGC: 30,
 		},
 	}
 	table = slices.DeleteFunc(table, func(s supervise.Service) bool {
 		return role == config.RoleAgent && (s.Name == "store" || s.Name == "control") ||
-			role == config.RoleWitness && (s.Name == "containerd" || s.Name == "control" || s.Name == "node")
+			role == config.RoleWitness && (s.Name == "containerd" || s.Name == "control" || s.Name == "node" || s.Name == "dns")
 	})
 	table = withDatastore(table, datastore)
 	for i := range table {

@@ -73,8 +73,8 @@ func TestServices(t *testing.T) {
 			checkServices(t, role, total)
 		}
 	}
-	if n := len(services(1<<30, false, config.Own, config.RoleServer)); n != 6 {
-		t.Errorf("without keys %d services; want 6, and no sshd", n)
+	if n := len(services(1<<30, false, config.Own, config.RoleServer)); n != 7 {
+		t.Errorf("without keys %d services; want 7, and no sshd", n)
 	}
 }
 

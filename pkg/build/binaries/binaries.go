@@ -80,6 +80,7 @@ var cPrograms = []program{
 // Links are the further names of programs: path to target.
 var Links = map[string]string{
 	"usr/bin/kubectl": "cairn-kube",
+	"usr/bin/helm":    "cairn-kube",
 	"usr/bin/ctr":     "cairn-kube",
 }
 

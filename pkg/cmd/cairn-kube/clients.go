@@ -2,10 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 
 	ctrapp "github.com/containerd/containerd/v2/cmd/ctr/app"
+	"golang.org/x/sys/unix"
+	helmcmd "helm.sh/helm/v4/pkg/cmd"
+	helmkube "helm.sh/helm/v4/pkg/kube"
 	"k8s.io/component-base/cli"
 	"k8s.io/component-base/logs"
 	"k8s.io/kubectl/pkg/cmd"
@@ -15,16 +19,32 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 )
 
-// kubectl is upstream's, for the node's administrator unless the environment names another configuration.
-func kubectl(args []string) error {
-	if os.Getenv("KUBECONFIG") == "" {
-		if f, err := os.Open(kubeconfig.Admin); err == nil {
-			f.Close()
-			if err := os.Setenv("KUBECONFIG", kubeconfig.Admin); err != nil {
-				return err
-			}
-		}
+// asAdministrator has a client use the node's administrator, unless the environment names another configuration.
+func asAdministrator() {
+	if os.Getenv("KUBECONFIG") == "" && unix.Access(kubeconfig.Admin, unix.R_OK) == nil {
+		_ = os.Setenv("KUBECONFIG", kubeconfig.Admin) // fails only for a bad name
 	}
+}
+
+// helm is upstream's. It returns the exit code.
+func helm(args []string) int {
+	asAdministrator()
+	os.Args, helmkube.ManagedFieldsManager = args, "helm"
+	root, err := helmcmd.NewRootCmd(os.Stdout, args[1:], helmcmd.SetupLogging)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "Error:", err)
+		return 1
+	}
+	if err := root.Execute(); err != nil { // it has printed the error
+		plugin, _ := errors.AsType[helmcmd.CommandError](err)
+		return max(plugin.ExitCode, 1)
+	}
+	return 0
+}
+
+// kubectl is upstream's.
+func kubectl(args []string) error {
+	asAdministrator()
 	os.Args = args // upstream looks there for plug-ins and its verbosity
 	if _, err := logs.GlogSetter(cmd.GetLogVerbosity(args)); err != nil {
 		return fmt.Errorf("verbosity: %w", err)

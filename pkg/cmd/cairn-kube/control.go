@@ -17,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/battery"
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/control/nodes"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -55,6 +56,11 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 		o.Controllers = append(o.Controllers, control.Controller{Name: "witnesses", Run: func(ctx context.Context, client kubernetes.Interface) error {
 			return d.sweepWitnesses(ctx, client, o.StoreSocket)
 		}})
+	}
+	batteries := &battery.Server{Cluster: c, Settings: m.Settings, Dir: o.DataDir, Log: d.log}
+	o.Extension, o.Controllers = batteries, append(o.Controllers, batteries.Controllers()...)
+	if c.VirtualIP != "" {
+		o.SANs = append(slices.Clone(o.SANs), c.VirtualIP)
 	}
 	o.Status = d.status
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})

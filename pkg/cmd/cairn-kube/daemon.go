@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/battery/dns"
 	"github.com/cairn-os/cairn/pkg/kube/containerd"
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/node"
@@ -64,13 +65,25 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 		if err := exemptCluster(); err != nil {
 			return err
 		}
-		return containerd.Run(ctx, log, containerd.DefaultOptions(), d.readyWhile(ctx, containerdAlive))
+		o := containerd.DefaultOptions()
+		if o.Registries, err = d.cfg.Cairn.Registries.WithFile(config.K3sRegistries); err != nil {
+			log.Error("the file is not used", "error", err) // pods whose images are here must start all the same
+			d.status(err.Error())
+		}
+		return containerd.Run(ctx, log, o, d.readyWhile(ctx, containerdAlive))
 	case "join":
 		return d.runJoin(ctx)
 	}
 	m, err := membership.Load(membership.Path)
 	if err != nil {
 		return fmt.Errorf("this machine belongs to no cluster yet; see 'cairnctl logs join': %w", err)
+	}
+	if name == "dns" {
+		n := d.nodeOptions(m)
+		o := dns.Options{
+			Addresses: m.Settings.DNSIPs(), Domain: m.Settings.ClusterDomain, Kubeconfig: n.Kubeconfig(), ResolvConf: n.ResolvConf, Dir: "/etc/coredns",
+		}
+		return dns.Run(ctx, log, o, d.readyWhile(ctx, o.Alive))
 	}
 	find := func() ([]netip.Addr, error) { return nodeaddress.Candidates(d.cfg.Cairn.Cluster.NodeIPs()...) }
 	if err := d.awaitNetwork(ctx, find, networksOf(name, m.Settings)); err != nil || ctx.Err() != nil {

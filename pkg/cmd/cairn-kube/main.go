@@ -1,5 +1,5 @@
 // Command cairn-kube is all of Kubernetes that a node runs, in one file: the control plane, the node's part, containerd,
-// kubectl and ctr. The first argument, or the name it is called by, says which.
+// DNS, kubectl, helm and ctr. The first argument, or the name it is called by, says which.
 package main
 
 import (
@@ -14,8 +14,10 @@ const usage = `usage: cairn-kube COMMAND [ARGUMENT...]
   join        make the machine a member of its cluster
   control     apiserver, controller-manager and scheduler
   node        kubelet, kube-proxy and pod network
+  dns         names for pods
   containerd  container runtime
   kubectl     client of the cluster
+  helm        installs charts
   ctr         client of the container runtime
 `
 
@@ -29,10 +31,12 @@ func main() {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	var err error
 	switch args[0] {
-	case "join", "control", "node", "containerd":
+	case "join", "control", "node", "dns", "containerd":
 		err = runDaemon(log, args[0], args[1:])
 	case "kubectl":
 		err = kubectl(args)
+	case "helm":
+		os.Exit(helm(args))
 	case "ctr":
 		err = ctr(args)
 	default:

@@ -13,7 +13,7 @@ import (
 
 // runAPIServer is upstream's Run with a handler in front of everything else: a request reaches it before authentication and before
 // the limits of time and number.
-func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) http.Handler) error {
+func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) http.Handler, extension Extension) error {
 	options, err := s.apiserver.Complete(ctx)
 	if err != nil {
 		return fmt.Errorf("complete options: %w", err)
@@ -38,6 +38,11 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 	server, err := apiserver.CreateServerChain(completed)
 	if err != nil {
 		return fmt.Errorf("create: %w", err)
+	}
+	if extension != nil {
+		if err := extension.Install(server.GenericAPIServer, config.KubeAPIs.ControlPlane.VersionedInformers); err != nil {
+			return fmt.Errorf("extend: %w", err)
+		}
 	}
 	prepared, err := server.PrepareRun()
 	if err != nil {

@@ -182,7 +182,7 @@ func (p *plane) startServer(ctx context.Context) {
 		p.server = append(p.server, start(ctx, component{"tunnels", p.tunnels.Run}, p.ends))
 	}
 	p.server = append(p.server, start(ctx, component{apiserverName, func(ctx context.Context) error {
-		return p.components.runAPIServer(ctx, p.front.wrap)
+		return p.components.runAPIServer(ctx, p.front.wrap, p.options.Extension)
 	}}, p.ends))
 }
 
@@ -203,6 +203,9 @@ func (p *plane) startClients(ctx context.Context) {
 		{"clocks", p.clocks.run},
 		{"authorities", p.rotationServer().Run},
 		{"trial", func(ctx context.Context) error { return p.data.followTrial(ctx, o.emulated != "") }},
+	}
+	if o.Extension != nil {
+		all = append(all, component{"batteries", func(ctx context.Context) error { return o.Extension.Run(ctx, p.config) }})
 	}
 	if o.AdminSocket != "" {
 		all = append(all, component{"operator", p.operator().serve})

@@ -8,7 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
+	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
 	"k8s.io/component-base/version"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
@@ -51,6 +54,7 @@ type Options struct {
 	Founding    *Founding    // nil on a server that joined
 	Tunnels     bool         // the apiserver reaches nodes and pods through connections that the nodes open
 	Controllers []Controller // Cairn's own, beside those of Kubernetes
+	Extension   Extension    // may be nil
 	Status      func(string) // reports what the control plane waits for; may be nil
 
 	addresses []netip.Addr // of the machine, the one to advertise first; Run finds them
@@ -70,6 +74,14 @@ type Founding struct {
 type Controller struct {
 	Name string
 	Run  func(context.Context, kubernetes.Interface) error
+}
+
+// Extension runs on every server, beside the API server.
+type Extension interface {
+	// Install may add APIs to the server, and ask for informers, which the server starts. It is called first.
+	Install(*genericapiserver.GenericAPIServer, informers.SharedInformerFactory) error
+	// Run is called once the API server is ready, and works until its context ends.
+	Run(ctx context.Context, admin *rest.Config) error
 }
 
 // ErrHandOver is returned by a controller that cannot do its work on this server: another one must lead.

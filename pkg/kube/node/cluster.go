@@ -35,6 +35,7 @@ func newClient(path string) (kubernetes.Interface, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node client: %w", err)
 	}
+	cfg.QPS, cfg.Burst = 20, 40 // all parts start at once
 	clients, err := kubernetes.NewForConfig(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("node client: %w", err)

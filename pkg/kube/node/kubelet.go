@@ -87,6 +87,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("dependencies: %w", err)
 	}
+	if n.serverReady() {
+		n.policies.Await(ctx)
+	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)
 }
 
@@ -99,7 +102,7 @@ func (n *node) kubeletServer(h host) (*options.KubeletServer, error) {
 	if len(n.addresses) == 0 {
 		return nil, errors.New("kubelet: no node address")
 	}
-	s.KubeConfig = n.kubeconfig()
+	s.KubeConfig = n.Kubeconfig()
 	s.HostnameOverride = n.Name
 	s.NodeIP = nodeIP(n.addresses)
 	s.NodeLabels = n.registrationLabels()
@@ -111,6 +114,10 @@ func (n *node) kubeletServer(h host) (*options.KubeletServer, error) {
 	s.ContainerRuntimeEndpoint = "unix://" + n.Containerd
 	s.ImageServiceEndpoint = s.ContainerRuntimeEndpoint
 	s.ResolverConfig = n.ResolvConf
+	s.ClusterDomain = n.Settings.ClusterDomain
+	for _, a := range n.Settings.DNSIPs() { // also without the battery: the owner's DNS takes over the Service
+		s.ClusterDNS = append(s.ClusterDNS, a.String())
+	}
 
 	pair := pki.PairFile(n.TLSDir, pki.KubeletServer)
 	s.TLSCertFile, s.TLSPrivateKeyFile = pair, pair

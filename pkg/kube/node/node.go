@@ -1,5 +1,5 @@
 // Package node runs the parts of Kubernetes that each node needs, in one process: the kubelet, kube-proxy in nftables
-// mode, the pod network, and the tunnels by which the apiservers reach the node.
+// mode, the pod network, local volumes, NetworkPolicies, and the tunnels by which the apiservers reach the node.
 //
 // They all reach the cluster through the node's own balancer, which knows every server.
 //
@@ -31,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
 )
@@ -84,15 +85,15 @@ func DefaultOptions(name string) Options {
 	}
 }
 
-// kubeconfig returns the path of the client configuration that all parts of the node share.
-func (o Options) kubeconfig() string { return filepath.Join(o.RunDir, pki.KubeletClient+".kubeconfig") }
+// Kubeconfig returns the path of the client configuration that all parts of the node share.
+func (o Options) Kubeconfig() string { return filepath.Join(o.RunDir, pki.KubeletClient+".kubeconfig") }
 
 func (o Options) prepare() error {
 	c := kubeconfig.Client{
 		Server: "https://" + balancerAddress, CAFile: pki.CertFile(o.TLSDir, pki.ServerCA),
 		PairFile: pki.PairFile(o.TLSDir, pki.KubeletClient), User: pki.KubeletClient,
 	}
-	return c.WriteReference(o.kubeconfig())
+	return c.WriteReference(o.Kubeconfig())
 }
 
 // Run runs the node until ctx ends. Pods keep running. It calls ready once pods can start: the kubelet is healthy, and has told the
@@ -109,9 +110,10 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if err := n.prepare(); err != nil {
 		return err
 	}
-	if n.client, err = newClient(n.kubeconfig()); err != nil {
+	if n.client, err = newClient(n.Kubeconfig()); err != nil {
 		return err
 	}
+	n.policies = &netpol.Enforcer{Node: n.Name, Client: n.client}
 	if n.balancer, err = n.newBalancer(); err != nil {
 		return err
 	}
@@ -127,6 +129,7 @@ type node struct {
 	log       *slog.Logger
 	client    kubernetes.Interface
 	balancer  *balancer.Balancer
+	policies  *netpol.Enforcer
 	addresses []netip.Addr // the primary one of each family
 	servers   servers
 	renewing  sync.Mutex // held while an agent's certificates are renewed
@@ -143,6 +146,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"kube-proxy":   n.afterServer(forever, n.runProxy),
 		"pod network":  n.afterServer(forever, func(ctx context.Context) error { return podnet.Run(ctx, n.podNetwork()) }),
 		"declarations": n.afterServer(forever, n.declare),
+		"batteries":    n.afterServer(forever, n.runBatteries),
 		"address":      n.keepAddress,
 		"readiness": func(ctx context.Context) error {
 			if err := n.awaitReady(ctx, begin); err != nil {

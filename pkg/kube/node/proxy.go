@@ -34,7 +34,7 @@ func (n *node) proxyArguments(h host) []string {
 		pods = append(pods, p.String())
 	}
 	return append([]string{
-		"--kubeconfig=" + n.kubeconfig(),
+		"--kubeconfig=" + n.Kubeconfig(),
 		"--hostname-override=" + n.Name,
 		"--proxy-mode=nftables",
 		"--cluster-cidr=" + strings.Join(pods, ","),

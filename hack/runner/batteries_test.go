@@ -1,0 +1,63 @@
+package runner
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+)
+
+const manifests = "/var/lib/rancher/k3s/server/manifests/"
+
+// shows runs a command line until its output, errors included, matches a pattern.
+func shows(t *testing.T, m Machine, line, pattern string) (out string) {
+	t.Helper()
+	want := regexp.MustCompile(pattern)
+	if err := poll(within(t, 3*time.Minute), line+" shows "+pattern, func(ctx context.Context) (bool, error) {
+		text, err := m.Run(ctx, "{ "+line+"\n} 2>&1; true")
+		if err == nil {
+			out = strings.TrimSpace(text)
+		}
+		return err == nil && want.MatchString(out), err
+	}); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	return out
+}
+
+// does runs a command line once, with text as its input.
+func does(t *testing.T, m Machine, line string, input ...string) string {
+	t.Helper()
+	if len(input) > 0 {
+		line += " <<'END'\n" + strings.Join(input, "\n---\n") + "\nEND"
+	}
+	out, err := m.Run(within(t, 3*time.Minute), line)
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", line, err, out)
+	}
+	return strings.TrimSpace(out)
+}
+
+// shopManifest returns testdata/shop.yaml for a pod on node.
+func shopManifest(t *testing.T, node string) string {
+	t.Helper()
+	chart, err := exec.Command("tar", "-cz", "-C", "testdata", "chart").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile("testdata/shop.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.NewReplacer("$CHART", base64.StdEncoding.EncodeToString(chart), "$NODE", node).Replace(string(text))
+}
+
+// inPod returns the command line that runs a script in a pod.
+func inPod(pod, script string) string {
+	return fmt.Sprintf("kubectl exec %s -- /bin/busybox sh -c '%s'", pod, script)
+}

@@ -1,0 +1,299 @@
+package runner
+
+import (
+	"archive/tar"
+	"bytes"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"testing/fstest"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/authn"
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/static"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/cairn-os/cairn/hack/lane"
+)
+
+// batteryShop is a server and an agent with both address families. The shop's pod is on the agent.
+type batteryShop struct {
+	*fleet
+	server, agent *Native
+}
+
+// TestNativeBatteries gives a new cluster one manifest that needs every battery, tries each, and switches all off and on.
+func TestNativeBatteries(t *testing.T) {
+	lane.Require(t, "native")
+	hub := fleetSpec{name: "hub", address: "10.88.0.81", address6: "fd00:88::81", config: podNetwork{backend: "vxlan", dual: true}.config()}
+	till := agent("till", "10.88.0.82", "https://10.88.0.81:6443")
+	mirror := startMirror(t)
+	hub.config, till.config, till.address6 = hub.config+mirror, till.config+mirror, "fd00:88::82"
+	f := newFleet(t, hub, till)
+	f.startAll()
+	s := &batteryShop{f, f.machine("hub"), f.machine("till")}
+	ctx := within(t, 4*time.Minute)
+	waitReady(ctx, t, f.access(ctx, t, "hub"), "hub", "till")
+	shows(t, s.server, "kubectl get pods -A", "No resources found")
+	if err := s.agent.node.Link().FirewallPort(10250); err != nil { // metrics must come through the tunnel
+		t.Fatal(err)
+	}
+	begin := time.Now()
+	does(t, s.server, "cat > "+manifests+"shop.yaml", shopManifest(t, "till"))
+	serves(t, "10.88.0.81:8080", "10.88.0.82:8080", "[fd00:88::81]:8080")
+	t.Logf("the shop serves %.1f s after its manifest came", time.Since(begin).Seconds())
+	does(t, s.server, inPod("deploy/shop", "echo 12 rolls > /data/sold"))
+	t.Run("ingress", func(t *testing.T) { s.testIngress(t, begin) })
+	t.Run("registries", func(t *testing.T) { does(t, s.agent, "crictl pull docker.io/shop/hello:1") })
+	t.Run("names", s.testNames)
+	t.Run("load balancer", s.testLoadBalancer)
+	t.Run("charts", s.testCharts)
+	t.Run("manifests", s.testManifests)
+	t.Run("metrics", func(t *testing.T) {
+		shows(t, s.server, "kubectl top nodes", `(?s)hub +\d+m.*till +\d+m`)
+		shows(t, s.server, "kubectl get hpa shop", `cpu: \d+%`)
+	})
+	t.Run("names during restarts", s.testRestarts)
+	t.Run("off and on", s.testSwitching)
+	t.Run("volumes", s.testVolumes)
+}
+
+func serves(t *testing.T, addresses ...string) {
+	t.Helper()
+	for _, a := range addresses {
+		if err := FetchPage(within(t, 2*time.Minute), "http://"+a); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// startMirror starts a mirror of docker.io that has an authority of its own and wants a password. It returns the configuration for it,
+// in k3s's file. The mirror has Traefik's image if that program is installed here.
+func startMirror(t *testing.T) string {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	l, err := net.Listen("tcp4", ":0")
+	must(err)
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, password, _ := r.BasicAuth(); password != `se"cret` {
+			w.Header().Set("WWW-Authenticate", `Basic realm="mirror"`)
+			w.WriteHeader(http.StatusUnauthorized)
+			return
+		}
+		images.ServeHTTP(w, r)
+	})}}
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	port := l.Addr().(*net.TCPAddr).Port
+	push := func(repository string, image v1.Image) {
+		tag, err := name.NewTag(fmt.Sprintf("127.0.0.1:%d/hub/%s", port, repository))
+		must(err)
+		must(remote.Write(tag, image, remote.WithTransport(server.Client().Transport), remote.WithAuth(&authn.Basic{Username: "shop", Password: `se"cret`})))
+	}
+	image, err := tarball.ImageFromPath(builtImage(t).Hello, nil)
+	must(err)
+	push("shop/hello:1", image)
+	if path, err := exec.LookPath("traefik"); err == nil {
+		program, err := os.ReadFile(path)
+		must(err)
+		const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
+		ld, err := os.ReadFile("/" + loader)
+		must(err)
+		var layer bytes.Buffer
+		w := tar.NewWriter(&layer)
+		must(w.AddFS(fstest.MapFS{"traefik": {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
+		must(w.Close())
+		image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
+		must(err)
+		image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/traefik"}})
+		must(err)
+		push("library/traefik:v3.7.13", image)
+	}
+	return fmt.Sprintf(`run_cmd: ["echo 10.88.0.1 example.com >> /etc/hosts"]
+write_files:
+- {path: /etc/mirror.pem, content: %q}
+- path: /etc/rancher/k3s/registries.yaml
+  content: |
+    mirrors: {docker.io: {endpoint: ["example.com:%[2]d"], rewrite: {"(.*)": hub/$1}}}
+    configs: {"example.com:%[2]d": {auth: {username: shop, password: 'se"cret'}, tls: {ca_file: /etc/mirror.pem}}}
+`, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), port)
+}
+
+func (s *batteryShop) testIngress(t *testing.T, begin time.Time) {
+	const config = "apiVersion: helm.cattle.io/v1\nkind: HelmChartConfig\nmetadata: {name: traefik, namespace: kube-system}\nspec: {valuesContent: %q}"
+	through := func(what, address string) {
+		t.Run(what, func(t *testing.T) {
+			if _, err := exec.LookPath("traefik"); err != nil {
+				t.Skip("needs a static build of Traefik on PATH, to make its image")
+			}
+			serves(t, address)
+			t.Logf("served %.1f s after the manifest came", time.Since(begin).Seconds())
+		})
+	}
+	shows(t, s.server, "kubectl -n kube-system get service traefik", `10\.88\.0\.81.* 80:.*,443:`)
+	through("Ingress", "10.88.0.81/index.html")
+	does(t, s.server, "kubectl apply -f -", fmt.Sprintf(config, "prots: {}"))
+	shows(t, s.server, "kubectl -n kube-system events --for helmchart/traefik", "prots")
+	does(t, s.server, "kubectl apply -f -", fmt.Sprintf(config, "providers: {kubernetesGateway: {enabled: true}}"))
+	shows(t, s.server, "kubectl get gatewayclass traefik", "gateway-controller")
+	shows(t, s.server, "kubectl -n kube-system get addon cairn-traefik", "Applied")
+	const head = "apiVersion: gateway.networking.k8s.io/v1\nmetadata: {name: shop}\n"
+	does(t, s.server, "kubectl apply -f -", head+"kind: Gateway\nspec: {gatewayClassName: traefik, listeners: [{name: web, port: 8000, protocol: HTTP}]}",
+		head+"kind: HTTPRoute\nspec: {parentRefs: [{name: shop}], rules: [{backendRefs: [{name: shop, port: 8080}]}]}")
+	through("Gateway", "10.88.0.81/")
+}
+
+func (s *batteryShop) testNames(t *testing.T) {
+	resolves := func(name, want string) { t.Helper(); shows(t, s.server, inPod("deploy/shop", "nslookup "+name), want) }
+	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), helloText)
+	resolves("kubernetes.default.svc.cluster.local fd43::a", `10\.43\.0\.1\b`)
+	resolves("hub.", `10\.88\.0\.81`)
+	does(t, s.agent, "echo nameserver 192.0.2.53 > /etc/resolv.conf")
+	shows(t, s.agent, "cat /etc/coredns/Corefile", `forward \. 192\.0\.2\.53`)
+	does(t, s.server, "kubectl apply -f -", `apiVersion: v1
+kind: ConfigMap
+metadata: {name: coredns-custom, namespace: kube-system}
+data:
+  bad.override: frowrad . 1.1.1.1
+  up.override: forward . 127.0.0.1:5353
+  up.server: ".:5353 {\n bind 127.0.0.1\n loop\n hosts {\n 192.0.2.9 printer.example\n }\n}"`)
+	resolves("printer.example.", `192\.0\.2\.9`)
+	shows(t, s.server, "kubectl -n kube-system events --for configmap/coredns-custom", `bad\.override is left out.*frowrad`)
+	shows(t, s.agent, "netstat -lun | awk '/:5353/ {print $4}' | sort | xargs", `^10\.43\.0\.10:5353 127\.0\.0\.1:5353 fd43::a:5353$`)
+}
+
+func (s *batteryShop) testLoadBalancer(t *testing.T) {
+	const expose = "kubectl expose deploy/shop --type LoadBalancer --target-port 8080 "
+	does(t, s.server, expose+"--name ssh --port 22 && "+expose+"--name twin --port 8080 && "+
+		expose+`--name local --port 81 --overrides '{"spec": {"externalTrafficPolicy": "Local"}}'`)
+	shows(t, s.server, "kubectl events --for service/ssh", "ssh uses it")
+	shows(t, s.server, "kubectl events --for service/twin", "taken by the Service default/shop")
+	shows(t, s.server, "kubectl get service local", ` 10\.88\.0\.82 `)
+	serves(t, "10.88.0.82:81")
+	shows(t, s.server, "kubectl logs deploy/shop --tail 1", `10\.88\.0\.1\]`)
+}
+
+func (s *batteryShop) testCharts(t *testing.T) {
+	const prices = "kubectl get configmap prices -o jsonpath={.data}"
+	shows(t, s.server, prices, `{"bread":"cheap","cake":"dear","rolls":"1,20"}`)
+	// The record of an installation that a power cut has ended.
+	does(t, s.server, "kubectl wait helmchart/prices --for condition=Deployed && kubectl label secret -l owner=helm --overwrite status=pending-install")
+	does(t, s.server, "kubectl apply -f -", "apiVersion: helm.cattle.io/v1\nkind: HelmChartConfig\nmetadata: {name: prices}\nspec: {values: {cake: free}}")
+	shows(t, s.server, prices, `"bread":"cheap","cake":"free"`)
+	shows(t, s.server, "helm list", `prices\s+default\s+1\s.*deployed`)
+	does(t, s.server, "kubectl apply -n kube-system -f -",
+		"apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: prices}\nspec: {chart: /none, targetNamespace: default}")
+	does(t, s.server, "kubectl -n kube-system wait helmchart/prices --for condition=Failed && kubectl -n kube-system delete helmchart prices && "+prices)
+	does(t, s.server, "kubectl delete helmchart prices")
+	shows(t, s.server, prices, "NotFound")
+}
+
+func (s *batteryShop) testManifests(t *testing.T) {
+	object := func(name string) string {
+		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {labels: {file: a}, name: " + name + "}"
+	}
+	const write, list = "cat > " + manifests + "a.yaml", "kubectl get configmaps -l file -o jsonpath={..metadata.name}"
+	does(t, s.server, write, object("one"), object("two"))
+	shows(t, s.server, list, "^one two$")
+	does(t, s.server, write, object("three"), "kind: [")
+	shows(t, s.server, "kubectl -n kube-system get addon a", "Failed +document 2")
+	shows(t, s.server, list, "^one two$")
+	does(t, s.server, "cat > "+manifests+"b.yaml", object("one"), "kind: [")
+	does(t, s.server, write, object("two, namespace: default")) // the same object by another reference
+	shows(t, s.server, "kubectl -n kube-system get addon a", "not deleted while the addon b fails")
+	shows(t, s.server, list, "^one two$")
+	does(t, s.server, "rm "+manifests+"b.yaml")
+	shows(t, s.server, "kubectl -n kube-system get addon a", "Applied")
+	shows(t, s.server, list, "^two$")
+}
+
+// testRestarts counts the queries that a pod loses while its kubelet restarts and the only server loses its power.
+func (s *batteryShop) testRestarts(t *testing.T) {
+	does(t, s.server, inPod("deploy/shop", `(until [ -e /data/stop ]; do
+		nslookup -type=a -retry=1 shop.default.svc.cluster.local >/dev/null && echo answered || echo lost; usleep 5000; done) >/data/queries 2>&1 &`))
+	does(t, s.agent, "cairnctl restart node")
+	does(t, s.server, "cairnctl restart control")
+	shows(t, s.server, "cairnctl status", "^All is well")
+	s.restartServer(t, "")
+	out := does(t, s.agent, "cd /var/lib/cairn/storage/*_default_sales && touch stop && sort queries | uniq -c")
+	if t.Log(out); strings.Contains(out, "lost") || !strings.Contains(out, "answered") {
+		t.Error("want all queries answered")
+	}
+}
+
+func (s *batteryShop) restartServer(t *testing.T, disable string) {
+	t.Helper()
+	does(t, s.server, "cat > /var/lib/cairn/config.d/off.yaml", "cairn: {cluster: {disable: ["+disable+"]}}")
+	s.kill("hub")
+	s.server = s.mustStart(s.specs["hub"])
+	shows(t, s.server, "cairnctl status", "^All is well")
+}
+
+func (s *batteryShop) testSwitching(t *testing.T) {
+	s.restartServer(t, "coredns, metrics-server, servicelb, local-storage, network-policy, helm, traefik")
+	shows(t, s.server, "kubectl get -A -o name services,deployments,storageclasses,ingressclasses,apiservices,clusterroles,addons | "+
+		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -v system:kube-dns | xargs", "^addon.k3s.cattle.io/cairn-batteries$")
+	shows(t, s.server, "kubectl get service shop", "<pending>")
+	for _, m := range []*Native{s.server, s.agent} {
+		shows(t, m, "{ ps; ip address; nft list tables; } | grep -cE 'cairn-kube [d]ns|10[.]43.0.10|cairn-[d]ns|cairn-[p]olicies'", "^0$")
+		shows(t, m, "cairnctl status", "^All is well")
+	}
+	s.restartServer(t, "")
+	serves(t, "10.88.0.81:8080")
+	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), helloText)
+	shows(t, s.server, "kubectl get ingressclasses,storageclasses", `(?s)traefik.*local-path \(default\)`)
+}
+
+func (s *batteryShop) testVolumes(t *testing.T) {
+	does(t, s.server, "kubectl delete pods -l app=shop")
+	shows(t, s.server, inPod("deploy/shop", "cat /data/sold"), "^12 rolls$")
+	shows(t, s.server, "kubectl --as system:node:hub --as-group system:nodes delete pv --all --dry-run=server", "only local volumes of its own")
+	does(t, s.server, "echo '# closed' > "+manifests+"shop.yaml")
+	shows(t, s.server, "kubectl get pv", "No resources found")
+	shows(t, s.agent, "ls /var/lib/cairn/storage", "^$")
+}
+
+// TestNativeVirtualIP cuts the power of the server that has the virtual IP.
+func TestNativeVirtualIP(t *testing.T) {
+	lane.Require(t, "native")
+	lane.Long(t, "pkg/kube/battery/virtualip")
+	const url, address = "https://10.88.0.84:6443", "10.88.0.89"
+	specs := []fleetSpec{first("one", "10.88.0.84"), server("two", "10.88.0.85", url), server("three", "10.88.0.86", url)}
+	for i := range specs {
+		specs[i].config = strings.Replace(specs[i].config, "{", "{cluster: {virtual_ip: "+address+"}, ", 1)
+	}
+	f := newFleet(t, specs...)
+	f.startAll()
+	ctx := within(t, 5*time.Minute)
+	c := f.access(ctx, t, "two")
+	waitReady(ctx, t, c, "one", "two", "three")
+	f.waitVoters(ctx, t, "two", "one", "two", "three")
+	does(t, f.machine("two"), "kubectl run web --image "+builtImage(t).HelloTag+` --overrides '{"spec": {"nodeName": "two"}}' &&
+		kubectl expose pod web --type LoadBalancer --port 8080`)
+	serves(t, address+":8080")
+	shows(t, f.machine("one"), "ip address", address)
+	f.kill("one")
+	begin := time.Now()
+	shows(t, f.machine("three"), "kubectl --request-timeout 1s -s https://"+address+":6443 get --raw /livez/ping", "^ok$")
+	serves(t, address+":8080")
+	t.Logf("the API and the page are back after %.1f s", time.Since(begin).Seconds())
+}

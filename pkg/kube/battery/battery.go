@@ -1,0 +1,185 @@
+// Package battery joins the batteries: what a cluster needs beside Kubernetes to be of use. None of them is a pod but Traefik.
+//
+//	dns        names in pods                     the process dns, on each node
+//	storage    the storage class local-path      the process node
+//	netpol     NetworkPolicies                   the process node
+//	metrics    the metrics API                   each API server
+//	addon      the manifests directory           the process control, on each server
+//	servicelb  Services of type LoadBalancer     the server that leads the controllers
+//	virtualip  an address that moves             the same
+//	helm       HelmCharts                        the same
+//	ingress    Traefik's HelmChart               the same
+//
+// The folder objects has what each battery needs in the cluster. The leading server applies that, or deletes it if the battery is off.
+package battery
+
+import (
+	"bytes"
+	"context"
+	"embed"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"text/template"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	genericapiserver "k8s.io/apiserver/pkg/server"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/informers"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/battery/addon"
+	"github.com/cairn-os/cairn/pkg/kube/battery/enabled"
+	"github.com/cairn-os/cairn/pkg/kube/battery/helm"
+	"github.com/cairn-os/cairn/pkg/kube/battery/ingress"
+	"github.com/cairn-os/cairn/pkg/kube/battery/metrics"
+	"github.com/cairn-os/cairn/pkg/kube/battery/servicelb"
+	"github.com/cairn-os/cairn/pkg/kube/battery/virtualip"
+	"github.com/cairn-os/cairn/pkg/kube/control"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+)
+
+//go:embed objects
+var objects embed.FS
+
+// Server is the batteries of one server. It is a control.Extension.
+type Server struct {
+	Cluster  config.Cluster
+	Settings membership.Settings
+	Dir      string // holds manifests/ and static/
+	Log      *slog.Logger
+
+	metrics  *metrics.Server // nil if it is off
+	balancer *servicelb.Controller
+	dynamic  dynamic.Interface
+	applier  *addon.Applier
+	started  chan struct{} // closed when the two above are set
+}
+
+// Install adds the metrics API to the API server. The batteries share its informers, which cost no further memory.
+func (s *Server) Install(server *genericapiserver.GenericAPIServer, shared informers.SharedInformerFactory) (err error) {
+	s.started = make(chan struct{})
+	s.balancer = servicelb.New(shared, s.virtualIP())
+	if !s.Cluster.Disabled(enabled.Metrics) {
+		s.metrics, err = metrics.Install(server, shared)
+	}
+	return err
+}
+
+// virtualIP is not valid if none is configured.
+func (s *Server) virtualIP() netip.Addr {
+	a, _ := netip.ParseAddr(s.Cluster.VirtualIP)
+	return a
+}
+
+// Run collects metrics and applies the manifests directory until ctx ends.
+func (s *Server) Run(ctx context.Context, admin *rest.Config) error {
+	client, err := kubernetes.NewForConfig(admin)
+	if err != nil {
+		return err
+	}
+	if s.dynamic, err = dynamic.NewForConfig(admin); err != nil {
+		return err
+	}
+	if s.metrics != nil {
+		go s.metrics.Run(ctx, client)
+	}
+	if err := retry.Until(ctx, time.Second, time.Minute, func() (err error) {
+		s.applier, err = addon.New(ctx, client, s.dynamic)
+		return err
+	}, func(err error, _ time.Duration) { s.Log.Warn("addons not defined", "error", err) }); err != nil {
+		return err
+	}
+	close(s.started)
+	s.applier.Follow(ctx, filepath.Join(s.Dir, "manifests"), s.Log)
+	return nil
+}
+
+// Controllers returns what the leading server runs.
+func (s *Server) Controllers() []control.Controller {
+	// A battery that is off cleans up and returns nil. It then rests until the server's term ends.
+	controller := func(name string, run func(context.Context, kubernetes.Interface) error) control.Controller {
+		return control.Controller{Name: name, Run: func(ctx context.Context, client kubernetes.Interface) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			select {
+			case <-s.started:
+			case <-ctx.Done():
+				return nil
+			}
+			if err := run(ctx, client); err != nil {
+				return err
+			}
+			<-ctx.Done()
+			return nil
+		}}
+	}
+	return []control.Controller{
+		controller("batteries", s.applyObjects), controller("load balancer", s.balance), controller("charts", s.installCharts),
+		controller("virtual IP", s.holdAddress),
+	}
+}
+
+func (s *Server) applyObjects(ctx context.Context, _ kubernetes.Interface) error {
+	templates, err := template.ParseFS(objects, "objects/*")
+	if err != nil {
+		return err
+	}
+	var all []addon.Manifest
+	for _, name := range []string{enabled.DNS, enabled.Storage, enabled.NetworkPolicy, enabled.Metrics, "batteries"} {
+		var text bytes.Buffer
+		if !s.Cluster.Disabled(name) {
+			if err := templates.ExecuteTemplate(&text, name+".yaml", s); err != nil {
+				return err
+			}
+		}
+		all = append(all, addon.BuiltIn(name, text.Bytes()))
+	}
+	return s.applier.Sync(ctx, all...)
+}
+
+func (s *Server) balance(ctx context.Context, client kubernetes.Interface) error {
+	if s.Cluster.Disabled(enabled.LoadBalancer) {
+		return s.balancer.Withdraw(ctx, client)
+	}
+	return s.balancer.Run(ctx, client)
+}
+
+func (s *Server) holdAddress(ctx context.Context, _ kubernetes.Interface) error {
+	if !s.virtualIP().IsValid() {
+		return nil
+	}
+	return virtualip.Hold(ctx, s.virtualIP())
+}
+
+func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface) error {
+	if s.Cluster.Disabled(enabled.Traefik) || s.Cluster.Disabled(enabled.Helm) {
+		if err := s.applier.Sync(ctx, addon.BuiltIn(enabled.Traefik, nil)); err != nil {
+			return err
+		}
+	}
+	charts := helm.New(ctx, client, s.dynamic, filepath.Join(s.Dir, "static"))
+	if s.Cluster.Disabled(enabled.Helm) {
+		if err := charts.Withdraw(ctx); err != nil {
+			return err
+		}
+		return s.applier.Sync(ctx, addon.BuiltIn(enabled.Helm, nil))
+	}
+	definitions, err := helm.Definitions()
+	if err != nil {
+		return err
+	}
+	if err := s.applier.Sync(ctx, addon.BuiltIn(enabled.Helm, definitions)); err != nil {
+		return err
+	}
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.Go(func() error { return charts.Run(ctx, s.Log) })
+	if !s.Cluster.Disabled(enabled.Traefik) {
+		parts.Go(func() error { return ingress.Run(ctx, client, s.dynamic, s.applier) })
+	}
+	return parts.Wait()
+}
