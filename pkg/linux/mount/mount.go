@@ -76,7 +76,7 @@ func (m Mount) Apply(root string) error {
 		}
 	}
 	err := unix.Mount(m.Source, target, m.Type, m.Flags, m.Data)
-	if m.Type == "vfat" && errors.Is(err, unix.EINVAL) {
+	if m.Type == "vfat" && errors.Is(err, unix.EIO) {
 		err = m.throughLoop(target)
 	}
 	if err != nil && m.Optional && (errors.Is(err, unix.ENODEV) || errors.Is(err, unix.ENOENT)) {
@@ -89,7 +89,7 @@ func (m Mount) Apply(root string) error {
 }
 
 // throughLoop mounts the source by a loop device, which has sectors of 512 bytes. Linux refuses a FAT whose sectors are smaller than
-// those of its disk. The device passes flushes on, and goes away with the mount; see loop(4).
+// those of its disk, by EIO. The device passes flushes on, and goes away with the mount; see loop(4).
 func (m Mount) throughLoop(target string) error {
 	control, err := os.Open("/dev/loop-control")
 	if err != nil {
