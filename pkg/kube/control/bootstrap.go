@@ -10,12 +10,12 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // poll is how often the server checks the state of its apiserver while that starts.
@@ -26,19 +26,19 @@ const joiningGroup = "cairn:joining"
 
 // awaitServer waits until the apiserver says that it is ready.
 func awaitServer(ctx context.Context, client kubernetes.Interface) error {
-	return wait.PollUntilContextCancel(ctx, poll, true, func(ctx context.Context) (bool, error) {
+	return retry.Poll(ctx, poll, func(ctx context.Context) bool {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err := client.Discovery().RESTClient().Get().AbsPath("/readyz").DoRaw(ctx)
-		return err == nil, nil
+		return err == nil
 	})
 }
 
 // awaitDefaults waits for the object that the controllers create and all pods need.
 func awaitDefaults(ctx context.Context, client kubernetes.Interface) error {
-	return wait.PollUntilContextCancel(ctx, poll, true, func(ctx context.Context) (bool, error) {
+	return retry.Poll(ctx, poll, func(ctx context.Context) bool {
 		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceDefault).Get(ctx, "default", metav1.GetOptions{})
-		return err == nil, nil
+		return err == nil
 	})
 }
 

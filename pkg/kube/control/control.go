@@ -82,6 +82,10 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) (
 	if err := ready(); err != nil {
 		return fmt.Errorf("notify readiness: %w", err)
 	}
+	if o.Extension != nil { // last, so that it does not delay the node
+		run := func(ctx context.Context) error { return o.Extension.Run(ctx, p.config) }
+		p.clients = append(p.clients, start(ctx, component{"batteries", run}, p.ends))
+	}
 	return p.await(ctx, func(ctx context.Context) error { <-ctx.Done(); return nil })
 }
 
@@ -203,9 +207,6 @@ func (p *plane) startClients(ctx context.Context) {
 		{"clocks", p.clocks.run},
 		{"authorities", p.rotationServer().Run},
 		{"trial", func(ctx context.Context) error { return p.data.followTrial(ctx, o.emulated != "") }},
-	}
-	if o.Extension != nil {
-		all = append(all, component{"batteries", func(ctx context.Context) error { return o.Extension.Run(ctx, p.config) }})
 	}
 	if o.AdminSocket != "" {
 		all = append(all, component{"operator", p.operator().serve})

@@ -80,7 +80,7 @@ type Controller struct {
 type Extension interface {
 	// Install may add APIs to the server, and ask for informers, which the server starts. It is called first.
 	Install(*genericapiserver.GenericAPIServer, informers.SharedInformerFactory) error
-	// Run is called once the API server is ready, and works until its context ends.
+	// Run is called once the control plane is ready, and works until its context ends.
 	Run(ctx context.Context, admin *rest.Config) error
 }
 

@@ -22,8 +22,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
@@ -34,6 +34,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // Options describe the node and say where its files are.
@@ -103,7 +104,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if err != nil {
 		return err
 	}
-	n := &node{Options: o, log: log}
+	n := &node{Options: o, log: log, admitted: make(chan struct{})}
 	if n.addresses, err = nodeaddress.Choose(addresses, o.Settings.PodCIDRs); err != nil {
 		return err
 	}
@@ -120,6 +121,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if err := podnet.Restore(n.podNetwork()); err != nil {
 		log.Warn("pod network of the last start not restored", "error", err)
 	}
+	go n.awaitServer(ctx)
 	return runParts(ctx, n.parts(ready))
 }
 
@@ -129,6 +131,7 @@ type node struct {
 	log       *slog.Logger
 	client    kubernetes.Interface
 	balancer  *balancer.Balancer
+	admitted  chan struct{} // see awaitServer
 	policies  *netpol.Enforcer
 	addresses []netip.Addr // the primary one of each family
 	servers   servers
@@ -181,14 +184,28 @@ const (
 // server of a cluster they would also slow down the start of the API server.
 func (n *node) afterServer(limit time.Duration, part func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
-		for begin := time.Now(); !n.serverReady() && time.Since(begin) < limit; {
-			select {
-			case <-ctx.Done():
-				return nil
-			case <-time.After(serverPause):
-			}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-n.admitted:
+		case <-time.After(limit):
 		}
 		return part(ctx)
+	}
+}
+
+// awaitServer closes admitted once an API server answers. In a new cluster it also waits until nodes have their rights.
+func (n *node) awaitServer(ctx context.Context) {
+	if retry.Poll(ctx, serverPause, func(ctx context.Context) bool {
+		if !n.serverReady() {
+			return false
+		}
+		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+		_, err := n.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{Limit: 1})
+		return !apierrors.IsForbidden(err)
+	}) == nil {
+		close(n.admitted)
 	}
 }
 
@@ -270,14 +287,14 @@ func (n *node) keepAddress(ctx context.Context) error {
 
 // awaitReady waits until the kubelet is healthy and the cluster shows the node as Ready, by a report made after begin.
 func (n *node) awaitReady(ctx context.Context, begin time.Time) error {
-	return wait.PollUntilContextCancel(ctx, 200*time.Millisecond, true, func(ctx context.Context) (bool, error) {
+	return retry.Poll(ctx, 200*time.Millisecond, func(ctx context.Context) bool {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		if Alive(ctx) != nil {
-			return false, nil
+			return false
 		}
 		own, err := n.client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
-		return err == nil && isReady(own, begin, time.Now()), nil
+		return err == nil && isReady(own, begin, time.Now())
 	})
 }
 

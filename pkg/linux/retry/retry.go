@@ -35,3 +35,17 @@ func Until(ctx context.Context, first, last time.Duration, attempt func() error,
 		}
 	}
 }
+
+// Poll asks until done says yes, or returns ctx's error. It pauses for interval, or for five times as long as the answer took, up to 5 s.
+// So on a slow machine it does not take the processor from the server that it waits for.
+func Poll(ctx context.Context, interval time.Duration, done func(context.Context) bool) error {
+	for {
+		begin := time.Now()
+		if done(ctx) {
+			return nil
+		}
+		if err := Pause(ctx, max(interval, min(5*time.Since(begin), 5*time.Second))); err != nil {
+			return err
+		}
+	}
+}

@@ -10,10 +10,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/kube/changes"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // The batteries, as cairn.cluster.disable names them.
@@ -40,9 +40,9 @@ func (s Set) Has(battery string) bool { return s[battery] == "true" }
 
 // Await asks until the cluster answers, or ctx ends. Unlike an informer it does not ask less often while a server starts.
 func Await(ctx context.Context, client kubernetes.Interface) (s Set, err error) {
-	err = wait.PollUntilContextCancel(ctx, 500*time.Millisecond, true, func(ctx context.Context) (bool, error) {
+	err = retry.Poll(ctx, 500*time.Millisecond, func(ctx context.Context) bool {
 		s, err = Get(ctx, client)
-		return err == nil, nil
+		return err == nil
 	})
 	return s, err
 }

@@ -18,7 +18,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/kube-network-policies/pkg/api"
@@ -30,6 +29,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
 	"github.com/cairn-os/cairn/pkg/linux/nft"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
@@ -69,13 +69,13 @@ func Remove(ctx context.Context) error {
 func (e *Enforcer) Await(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	_ = wait.PollUntilContextCancel(ctx, 250*time.Millisecond, true, func(ctx context.Context) (bool, error) {
+	_ = retry.Poll(ctx, 250*time.Millisecond, func(ctx context.Context) bool {
 		queues, _ := os.ReadFile("/proc/net/netfilter/nfnetlink_queue") // a line for each queue that somebody reads
 		if e.unable.Load() || strings.Contains("\n"+string(queues), fmt.Sprintf("\n%5d ", queue)) {
-			return true, nil
+			return true
 		}
 		list, err := e.Client.NetworkingV1().NetworkPolicies("").List(ctx, metav1.ListOptions{Limit: 1})
-		return apierrors.IsForbidden(err) || err == nil && len(list.Items) == 0, nil // forbidden: the battery is off, or the cluster new
+		return apierrors.IsForbidden(err) || err == nil && len(list.Items) == 0 // forbidden: the battery is off, or the cluster new
 	})
 }
 
