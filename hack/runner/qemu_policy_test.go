@@ -25,7 +25,7 @@ func TestVMNetworkPolicy(t *testing.T) {
 		client = `{apiVersion: v1, kind: Pod, metadata: {name: %[1]s, labels: {app: %[1]s}}, spec: {containers: [{name: c, image: %q, command: [/bin/busybox, sh, -c,
   'while :; do now=blocked; timeout 5 nc %s </dev/null && now=open; [ $now = "$was" ] || echo $now; was=$now; sleep 1; done']}]}}`
 		queued = "awk '{print $8}' /proc/net/netfilter/nfnetlink_queue"
-		log    = "cut -d' ' -f4 /var/log/pods/default_%s_*/c/0.log | xargs"
+		log    = "awk '/stdout/ {print $4}' /var/log/pods/default_%s_*/c/0.log | xargs"
 	)
 	does(t, s, "kubectl apply -f -", "# policies\n"+fmt.Sprintf(policy, helloName, "ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]"),
 		fmt.Sprintf(policy, "prisoner", "policyTypes: [Egress]"))

@@ -21,7 +21,7 @@ import (
 )
 
 // bootLimit bounds one boot to Ready in emulation on a busy machine.
-const bootLimit = 8 * time.Minute
+const bootLimit = 12 * time.Minute
 
 func newTestVM(t *testing.T, built *image.Output, o VMOptions) *VM {
 	t.Helper()

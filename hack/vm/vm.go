@@ -193,7 +193,8 @@ func (c Config) arguments(dir string, kvm bool) ([]string, error) {
 	if kvm {
 		args = append(args, "-accel", "kvm", "-cpu", "host")
 	} else {
-		args = append(args, "-accel", "tcg,thread=multi", "-cpu", emulatedCPU)
+		// Translated, Kubernetes fills the default buffer of 1 GiB, and QEMU would translate it again.
+		args = append(args, "-accel", "tcg,thread=multi,tb-size=2048", "-cpu", emulatedCPU)
 	}
 	if c.Firmware == UEFI {
 		firmware, err := uefi(dir)
