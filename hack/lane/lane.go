@@ -216,7 +216,8 @@ func packages(ctx context.Context, tags string) (tested, checked []string, err e
 }
 
 func goTest(name string, o Options, env []string, parallel, timeout string, packages []string) command {
-	argv := []string{"go", "test", "-json", "-tags", o.Tags, parallel, timeout}
+	// The unit lane runs all of vet. The part that go test runs would read all of Kubernetes a second time.
+	argv := []string{"go", "test", "-json", "-vet=off", "-tags", o.Tags, parallel, timeout}
 	if o.Run != "" {
 		argv = append(argv, "-run", o.Run)
 	}
