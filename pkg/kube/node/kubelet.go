@@ -87,7 +87,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("dependencies: %w", err)
 	}
-	if n.serverReady() {
+	if serverReady(n.balancer) {
 		n.policies.Await(ctx)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)

@@ -197,7 +197,7 @@ func (n *node) afterServer(limit time.Duration, part func(context.Context) error
 // awaitServer closes admitted once an API server answers. In a new cluster it also waits until nodes have their rights.
 func (n *node) awaitServer(ctx context.Context) {
 	if retry.Poll(ctx, serverPause, func(ctx context.Context) bool {
-		if !n.serverReady() {
+		if !serverReady(n.balancer) {
 			return false
 		}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
@@ -212,8 +212,8 @@ func (n *node) awaitServer(ctx context.Context) {
 // serverPause is how often the node looks for an API server.
 const serverPause = 100 * time.Millisecond
 
-func (n *node) serverReady() bool {
-	return slices.ContainsFunc(n.balancer.Servers(), func(s balancer.Server) bool { return s.State == balancer.Ready })
+func serverReady(b *balancer.Balancer) bool {
+	return slices.ContainsFunc(b.Servers(), func(s balancer.Server) bool { return s.State == balancer.Ready })
 }
 
 func (n *node) podNetwork() podnet.Options {
