@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/metadata/metadatainformer"
 	"k8s.io/client-go/tools/cache"
 	stats "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
+	"k8s.io/metrics/pkg/apis/metrics/v1beta1"
 	"sigs.k8s.io/metrics-server/pkg/api"
 	"sigs.k8s.io/metrics-server/pkg/scraper"
 	"sigs.k8s.io/metrics-server/pkg/storage"
@@ -38,6 +39,10 @@ type Server struct {
 
 // Install adds the API to a server that does not run yet.
 func Install(server *genericapiserver.GenericAPIServer, shared informers.SharedInformerFactory) (*Server, error) {
+	// The scheme prefers v1, which the library does not serve yet.
+	if err := api.Scheme.SetVersionPriority(v1beta1.SchemeGroupVersion); err != nil {
+		return nil, err
+	}
 	client, err := metadata.NewForConfig(server.LoopbackClientConfig)
 	if err != nil {
 		return nil, err
