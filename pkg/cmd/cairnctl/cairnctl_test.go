@@ -306,6 +306,10 @@ func TestConfigCheck(t *testing.T) {
 	if out, errs, code := cairnctl(t, paths{}, "config", "check", good, empty); code != exitOK || !strings.Contains(out, good+": ok\n") {
 		t.Errorf("check of good files: %d, %q, %q", code, out, errs)
 	}
+	useless := write("agent.yaml", "cairn: {server_url: 'https://a:6443', token: a-secret-of-the-tills-0421, cluster: {disable: [dns]}}")
+	if _, errs, code := cairnctl(t, paths{}, "config", "check", useless); code != exitOK || !strings.Contains(errs, "agent.yaml: warning: cairn.cluster.disable") {
+		t.Errorf("check of a key without effect: %d, %q; want a warning", code, errs)
+	}
 	_, errs, code := cairnctl(t, paths{}, "config", "check", good, bad)
 	if code != exitFailed || !strings.Contains(errs, "bad.yaml:2: ") || !strings.Contains(errs, "1 of 2 files have problems") {
 		t.Errorf("check of a bad file: %d, %q; want file and line", code, errs)

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
 )
 
 func configCommand(n node) *cobra.Command {
@@ -26,13 +27,16 @@ func checkConfigCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, files []string) error {
 			bad := 0
 			for _, file := range files {
-				switch _, err := config.Load(file); {
+				switch c, err := config.Load(file); {
 				case errors.Is(err, config.ErrNoConfig):
 					fmt.Fprintf(cmd.OutOrStdout(), "%s: ok, but it is empty\n", file)
 				case err != nil:
 					bad++
 					fmt.Fprintln(cmd.ErrOrStderr(), err)
 				default:
+					for _, warning := range config.Warnings(c, cmdline.Line{}) {
+						fmt.Fprintf(cmd.ErrOrStderr(), "%s: warning: %s\n", file, warning)
+					}
 					fmt.Fprintf(cmd.OutOrStdout(), "%s: ok\n", file)
 				}
 			}
