@@ -20,13 +20,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
 
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/kube/battery/event"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 //go:embed crd.yaml
@@ -83,14 +83,16 @@ func (a *Applier) objects() *objects {
 
 // awaitKind waits until the cluster serves the kind of a CustomResourceDefinition.
 func awaitKind(ctx context.Context, c *objects, definition *unstructured.Unstructured) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
 	group, _, _ := unstructured.NestedString(definition.Object, "spec", "group")
 	kind, _, _ := unstructured.NestedString(definition.Object, "spec", "names", "kind")
 	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
 	for _, v := range versions {
 		if version, _ := v.(map[string]any); version["served"] == true {
-			return wait.PollUntilContextTimeout(ctx, 100*time.Millisecond, 30*time.Second, true, func(context.Context) (bool, error) {
+			return retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool {
 				_, err := c.client(reference{APIVersion: fmt.Sprint(group, "/", version["name"]), Kind: kind})
-				return err == nil, nil
+				return err == nil
 			})
 		}
 	}
