@@ -32,6 +32,8 @@ type Options struct {
 	// Keys is the folder of the keys that sign releases of this image, whose
 	// root metadata it carries; empty means the development keys of this user.
 	Keys string
+	// Bake are files as "docker save" writes them. Machines have their container images without a registry.
+	Bake []string
 }
 
 // Change is in what a build differs from what the source tree says, so that the
@@ -114,6 +116,10 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 	if err != nil {
 		return nil, err
 	}
+	extra, err := b.o.baked()
+	if err != nil {
+		return nil, err
+	}
 	p := &parts{}
 	if boots {
 		p.kernel, err = kernel.Build(ctx, b.archive, b.cache, kernel.Target{
@@ -144,11 +150,9 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 	if err != nil {
 		return nil, err
 	}
-	extra := map[string]string{
-		"usr/share/cairn/traefik":                   crds,
-		"usr/share/cairn/images/pause.tar":          pause.Tar,
-		strings.TrimPrefix(release.AnchorPath, "/"): anchor,
-	}
+	extra["usr/share/cairn/traefik"] = crds
+	extra["usr/share/cairn/images/pause.tar"] = pause.Tar
+	extra[strings.TrimPrefix(release.AnchorPath, "/")] = anchor
 	if boots {
 		extra["usr/lib/modules/"+p.kernel.Version] = p.kernel.ModulesDir
 	}

@@ -8,6 +8,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
 
+const bakeUsage = `file of "docker save" whose container images machines have without a registry; may come several times`
+
 func command() *cobra.Command {
 	root := &cobra.Command{
 		Use:           "build.sh",
@@ -25,7 +27,7 @@ func imageCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "image [TARGET]",
 		Short:   "Build the image of a target into out/TARGET/",
-		Example: "  ./build.sh image\n  ./build.sh image amd64 --out /tmp/out",
+		Example: "  ./build.sh image\n  ./build.sh image amd64 --out /tmp/out\n  ./build.sh image --bake traefik.tar",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -47,6 +49,7 @@ func imageCommand() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&largeSectors, "4k", false, "also write disk-4k.img.zst, for disks that have only sectors of 4096 bytes")
+	cmd.Flags().StringArrayVar(&o.Bake, "bake", nil, bakeUsage)
 	cmd.Flags().StringVar(&o.Out, "out", "out", "directory of the outputs")
 	cmd.Flags().StringVar(&o.Version, "version", "", "version to stamp the image with (default: the tree's own)")
 	cmd.Flags().StringVar(&o.Keys, "keys", "", "folder of the keys whose releases the image trusts (default: development keys)")
