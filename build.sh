@@ -13,7 +13,7 @@ usage() {
 	  image [TARGET]  build the image of TARGET (amd64) into out/TARGET/
 	  release [TARGET] the same, and add it to out/TARGET/release/, which machines upgrade from
 	  run             build the image and boot it; see ./build.sh run --help
-	  test [LANE]     run the tests: unit, native, vm, or all of these; chaos; sweep
+	  test [LANE]     run the tests: unit, native, vm, or all of these; chaos; sweep; conformance
 	  bench NAME      measure beside the peer: store, cluster, upgrade
 
 	Try:

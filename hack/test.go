@@ -15,7 +15,7 @@ import (
 func testCommand() *cobra.Command {
 	var run string
 	cmd := &cobra.Command{
-		Use:   "test [all|unit|native|vm|chaos|sweep]",
+		Use:   "test [all|unit|native|vm|chaos|sweep|conformance]",
 		Short: "Run the tests: one lane, or unit, native and vm",
 		Long: "Run the tests: one lane, or unit, native and vm without the tests that take minutes. Those run with \"all\", and when the\n" +
 			"change at hand touches what they test. A change is what differs from the branch that the current one follows.\n\n" +
@@ -27,7 +27,9 @@ func testCommand() *cobra.Command {
 			"          CAIRN_CHAOS_SEED=N and CAIRN_CHAOS_RUNS=N repeat a run; the unit lane runs it briefly\n" +
 			"  sweep   power cuts at every moment of an upgrade, judged by the boot selector's rules, and more than a\n" +
 			"          hundred of them booted in QEMU; CAIRN_RECORDING=DIR keeps what was recorded, and uses it again.\n" +
-			"          \"all\" runs a sample",
+			"          \"all\" runs a sample\n" +
+			"  conformance  Kubernetes' conformance tests on two machines in namespaces; needs root, an hour.\n" +
+			"          CAIRN_FOCUS=PATTERN chooses some of them. Results go to out/conformance/",
 		Example: "  ./build.sh test\n  ./build.sh test unit\n  ./build.sh test all --run TestVMUpgrade\n" +
 			"  CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run TestCluster",
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
@@ -49,7 +51,7 @@ func testCommand() *cobra.Command {
 				return err
 			}
 			if len(args) == 0 || lane.NeedsImage(args[0]) {
-				if _, err := b.Image(ctx, len(args) == 0); err != nil {
+				if _, err := b.Image(ctx, false); err != nil {
 					return err
 				}
 			}

@@ -1,7 +1,7 @@
 // Package lane runs the project's tests: "build.sh test". A lane is a set of tests that need the same things.
 //
 // The lane unit tests values, formats and state machines, native starts machines in namespaces of this one, and vm
-// boots the real image in QEMU. The lanes chaos and sweep take hours and run only when they are named.
+// boots the real image in QEMU. The lanes chaos, sweep and conformance take long and run only when they are named.
 //
 // A run leaves out the tests that call Long, unless the change at hand touches what they test. It lists what it skipped
 // with the reason, so that a test that never runs does not look like one that passes, and its ten slowest tests.
@@ -30,8 +30,8 @@ const Variable = "CAIRN_LANE"
 var Names = []string{"unit", "native", "vm"}
 
 // Apart lists the lanes that run only when they are named, because they take
-// long. Those of Names run a sample of each.
-var Apart = []string{"chaos", "sweep"}
+// long. Those of Names run a sample of the first two.
+var Apart = []string{"chaos", "sweep", "conformance"}
 
 // longVariable and changedVariable tell Long whether to skip.
 const (
@@ -107,9 +107,10 @@ var raced = []string{
 
 // lanePackages hold the tests of the lanes that start machines.
 var lanePackages = map[string][]string{
-	"native": {"./hack/nodens/...", "./hack/bench/clusterbench/...", "./hack/runner/..."},
-	"vm":     {"./pkg/build/grub/...", "./hack/vm/...", "./hack/runner/..."},
-	"sweep":  {"./hack/runner/..."},
+	"native":      {"./hack/nodens/...", "./hack/bench/clusterbench/...", "./hack/runner/..."},
+	"vm":          {"./pkg/build/grub/...", "./hack/vm/...", "./hack/runner/..."},
+	"sweep":       {"./hack/runner/..."},
+	"conformance": {"./hack/runner/..."},
 }
 
 // NeedsImage reports whether a lane starts machines from the built image.
@@ -160,8 +161,8 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 		env := append([]string{"CAIRN_POWERCUTS=" + cmp.Or(os.Getenv("CAIRN_POWERCUTS"), "1000")}, o.StoreEnv...)
 		return []command{goTest(lane, o, env, "-p=1", "-timeout=24h", packages)}, nil
 	}
-	if lane == "sweep" {
-		o.Run = cmp.Or(o.Run, "^TestSweep") // its package holds the tests of other lanes too
+	if tests, ok := map[string]string{"sweep": "^TestSweep", "conformance": "^TestConformance"}[lane]; ok {
+		o.Run = cmp.Or(o.Run, tests) // its package holds the tests of other lanes too
 		return []command{goTest(lane, o, []string{"CGO_ENABLED=0"}, "-p=1", "-timeout=6h", lanePackages[lane])}, nil
 	}
 	timeout := map[bool]string{false: "-timeout=80m", true: "-timeout=8h"}[o.Long]

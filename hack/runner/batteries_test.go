@@ -14,16 +14,25 @@ import (
 
 const manifests = "/var/lib/rancher/k3s/server/manifests/"
 
+// patience is how long a command may take on m.
+func patience(m Machine) time.Duration {
+	if _, native := m.(*Native); native {
+		return 3 * time.Minute
+	}
+	return bootLimit
+}
+
 // shows runs a command line until its output, errors included, matches a pattern.
 func shows(t *testing.T, m Machine, line, pattern string) (out string) {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
-	if err := poll(within(t, 3*time.Minute), line+" shows "+pattern, func(ctx context.Context) (bool, error) {
+	if err := pollSlowly(within(t, patience(m)), line+" shows "+pattern, func(ctx context.Context) error {
 		text, err := m.Run(ctx, "{ "+line+"\n} 2>&1; true")
-		if err == nil {
-			out = strings.TrimSpace(text)
+		if err != nil {
+			return err
 		}
-		return err == nil && want.MatchString(out), err
+		out = strings.TrimSpace(text)
+		return unless(want.MatchString(out), "it shows:")
 	}); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -36,7 +45,7 @@ func does(t *testing.T, m Machine, line string, input ...string) string {
 	if len(input) > 0 {
 		line += " <<'END'\n" + strings.Join(input, "\n---\n") + "\nEND"
 	}
-	out, err := m.Run(within(t, 3*time.Minute), line)
+	out, err := m.Run(within(t, patience(m)), line)
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", line, err, out)
 	}

@@ -30,40 +30,34 @@ import (
 // to nothing. What a kernel does in between, the order of the writes before a flush, the sweep takes to be any.
 func sample(t *testing.T) *recording {
 	t.Helper()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	begin, dir, built := time.Now(), t.TempDir(), builtImage(t)
 	m := newTestVM(t, built, VMOptions{Config: fmt.Appendf(nil, lonelyAgent, "http://10.0.2.2:1")})
 	keep(t, dir, m, built, built)
 	d, err := sweep.NewRecorder(m.Disk(), filepath.Join(dir, writesFile))
-	must(err)
+	must(t, err)
 	system, err := d.System()
-	must(err)
+	must(t, err)
 	selector := bootloader.New(system)
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 	kept, err := history.Open(t.TempDir(), log)
-	must(err)
+	must(t, err)
 	own := newOwnRelease(t, built)
 	_, err = upgrade.Engine{
 		Directory: own, Slots: recordedSlots{d}, Selector: selector, History: kept, Log: log,
 		Running: upgrade.Running{Info: built.Release, Target: own.manifest.Target, Slot: slot.A},
 	}.Run(t.Context(), upgrade.Request{NoReboot: true})
-	must(err)
+	must(t, err)
 	armed, err := selector.Read()
-	must(err)
+	must(t, err)
 	for _, stage := range []slot.Stage{slot.StageEarly, slot.StageSystem, slot.StageServices} { // of the trial boot
-		must(selector.WriteReport(armed.Report(stage)))
+		must(t, selector.WriteReport(armed.Report(stage)))
 	}
 	_, err = selector.Confirm(slot.B)
-	must(err)
+	must(t, err)
 	_, err = selector.Arm(slot.A, slot.DefaultTries)
-	must(err)
+	must(t, err)
 	_, err = selector.RollBack()
-	must(errors.Join(err, d.Close()))
+	must(t, errors.Join(err, d.Close()))
 	t.Logf("recorded in %.1f s", time.Since(begin).Seconds())
 	return openRecording(t, dir)
 }

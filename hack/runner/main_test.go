@@ -16,6 +16,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // builtImage returns the image that the lane was started with.
 func builtImage(t *testing.T) *image.Output {
 	t.Helper()

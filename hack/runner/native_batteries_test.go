@@ -41,7 +41,7 @@ func TestNativeBatteries(t *testing.T) {
 	lane.Require(t, "native")
 	hub := fleetSpec{name: "hub", address: "10.88.0.81", address6: "fd00:88::81", config: podNetwork{backend: "vxlan", dual: true}.config()}
 	till := agent("till", "10.88.0.82", "https://10.88.0.81:6443")
-	mirror := startMirror(t)
+	mirror := startMirror(t, "docker.io", shopImages(t))
 	hub.config, till.config, till.address6 = hub.config+mirror, till.config+mirror, "fd00:88::82"
 	f := newFleet(t, hub, till)
 	f.startAll()
@@ -65,6 +65,7 @@ func TestNativeBatteries(t *testing.T) {
 	t.Run("manifests", s.testManifests)
 	t.Run("metrics", func(t *testing.T) {
 		shows(t, s.server, "kubectl top nodes", `(?s)hub +\d+m.*till +\d+m`)
+		shows(t, s.server, "kubectl get --raw /apis/metrics.k8s.io", `"preferredVersion":\{"groupVersion":"metrics.k8s.io/v1beta1"`)
 		shows(t, s.server, "kubectl get hpa shop", `cpu: \d+%`)
 	})
 	t.Run("names during restarts", s.testRestarts)
@@ -81,61 +82,60 @@ func serves(t *testing.T, addresses ...string) {
 	}
 }
 
-// startMirror starts a mirror of docker.io that has an authority of its own and wants a password. It returns the configuration for it,
-// in k3s's file. The mirror has Traefik's image if that program is installed here.
-func startMirror(t *testing.T) string {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+// shopImages returns the demonstration's image, and Traefik's if that program is installed here.
+func shopImages(t *testing.T) map[string]v1.Image {
+	image, err := tarball.ImageFromPath(builtImage(t).Hello, nil)
+	must(t, err)
+	images := map[string]v1.Image{"shop/hello:1": image}
+	if path, err := exec.LookPath("traefik"); err == nil {
+		program, err := os.ReadFile(path)
+		must(t, err)
+		const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
+		ld, err := os.ReadFile("/" + loader)
+		must(t, err)
+		var layer bytes.Buffer
+		w := tar.NewWriter(&layer)
+		must(t, w.AddFS(fstest.MapFS{"traefik": {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
+		must(t, w.Close())
+		image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
+		must(t, err)
+		image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/traefik"}})
+		must(t, err)
+		images["library/traefik:v3.7.13"] = image
 	}
-	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	return images
+}
+
+// startMirror serves images as a mirror of the registry host. The mirror has an authority of its own and wants a password. It returns the
+// configuration for it, in k3s's file.
+func startMirror(t *testing.T, host string, images map[string]v1.Image) string {
+	store := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	l, err := net.Listen("tcp4", ":0")
-	must(err)
+	must(t, err)
 	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, password, _ := r.BasicAuth(); password != `se"cret` {
 			w.Header().Set("WWW-Authenticate", `Basic realm="mirror"`)
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
-		images.ServeHTTP(w, r)
+		store.ServeHTTP(w, r)
 	})}}
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	port := l.Addr().(*net.TCPAddr).Port
-	push := func(repository string, image v1.Image) {
+	for repository, image := range images {
 		tag, err := name.NewTag(fmt.Sprintf("127.0.0.1:%d/hub/%s", port, repository))
-		must(err)
-		must(remote.Write(tag, image, remote.WithTransport(server.Client().Transport), remote.WithAuth(&authn.Basic{Username: "shop", Password: `se"cret`})))
-	}
-	image, err := tarball.ImageFromPath(builtImage(t).Hello, nil)
-	must(err)
-	push("shop/hello:1", image)
-	if path, err := exec.LookPath("traefik"); err == nil {
-		program, err := os.ReadFile(path)
-		must(err)
-		const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
-		ld, err := os.ReadFile("/" + loader)
-		must(err)
-		var layer bytes.Buffer
-		w := tar.NewWriter(&layer)
-		must(w.AddFS(fstest.MapFS{"traefik": {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
-		must(w.Close())
-		image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
-		must(err)
-		image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/traefik"}})
-		must(err)
-		push("library/traefik:v3.7.13", image)
+		must(t, err)
+		must(t, remote.Write(tag, image, remote.WithTransport(server.Client().Transport), remote.WithAuth(&authn.Basic{Username: "shop", Password: `se"cret`})))
 	}
 	return fmt.Sprintf(`run_cmd: ["echo 10.88.0.1 example.com >> /etc/hosts"]
 write_files:
 - {path: /etc/mirror.pem, content: %q}
 - path: /etc/rancher/k3s/registries.yaml
   content: |
-    mirrors: {docker.io: {endpoint: ["example.com:%[2]d"], rewrite: {"(.*)": hub/$1}}}
+    mirrors: {%[3]s: {endpoint: ["example.com:%[2]d"], rewrite: {"(.*)": hub/$1}}}
     configs: {"example.com:%[2]d": {auth: {username: shop, password: 'se"cret'}, tls: {ca_file: /etc/mirror.pem}}}
-`, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), port)
+`, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), port, host)
 }
 
 func (s *batteryShop) testIngress(t *testing.T, begin time.Time) {

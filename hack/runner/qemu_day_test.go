@@ -14,13 +14,13 @@ import (
 
 // leaks are pods without limits. Each uses up in a minute or two what a faulty program uses up in hours.
 var leaks = map[string]string{
-	"memory":  `while :; do head -c 8000000 /dev/urandom | tr -d "\n\0"; sleep 1; done | tail -n 1`,
+	"memory":  `while sleep 1; do dd if=/dev/zero bs=20M count=1 | sleep 3600 & done`,
 	"threads": `while sleep 3600 & do :; done`,
-	"files":   `i=0; while true > /data/$i; do i=$((i+1)); done; sleep 3600`,
+	"files":   `awk "BEGIN { for (;;) printf \"x\" > \"/data/\" i++ }"`,
 	"disk":    `i=0; while fallocate -l 100M /data/$i; do i=$((i+1)); sleep 1; done; sleep 3600`,
 }
 
-const leakManifest = `kubectl apply -f - <<'END'
+const leakManifest = `kubectl apply --validate=false -f - <<'END'
 apiVersion: apps/v1
 kind: Deployment
 metadata: {name: %[1]s, labels: {leaks: "yes"}}
@@ -40,13 +40,13 @@ func TestVMDay(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t)
 	// The kubelet would admit no pod for five minutes after each shortage.
-	s := newShopMachine(t, "cairn: {cluster: {kubelet_args: [eviction-pressure-transition-period=20s]}}")
+	s := newShopMachine(t, 3, "cairn: {cluster: {kubelet_args: [eviction-pressure-transition-period=20s]}}")
 	check(within(t, bootLimit), t, s, builtImage(t), s.o.Dir)
 	for _, shift := range [][]string{{"memory", "threads"}, {"files", "disk"}} {
 		for _, name := range shift {
-			s.do(t, fmt.Sprintf(leakManifest, name, s.image, leaks[name]))
+			does(t, s, fmt.Sprintf(leakManifest, name, s.image, leaks[name]))
 		}
-		s.do(t, "ctr images import --index-name cairn.local/passing:1 /run/cairn/sys/seed/images/hello.tar && ctr images rm cairn.local/passing:1")
+		does(t, s, "ctr images import --index-name cairn.local/passing:1 /run/cairn/sys/seed/images/hello.tar && ctr images rm cairn.local/passing:1")
 		for _, name := range shift {
 			s.awaitEnd(t, name)
 		}
@@ -58,7 +58,7 @@ func TestVMDay(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.says(t, "node ready", 0, bootLimit)
-		s.do(t, "kubectl delete deployments -l leaks")
+		does(t, s, "kubectl delete deployments -l leaks")
 	}
 	if err := FetchPage(within(t, bootLimit), s.Page()); err != nil {
 		t.Error(err)
@@ -69,24 +69,24 @@ func TestVMDay(t *testing.T) {
 // awaitEnd waits until the kernel or the kubelet has ended a pod that leaks.
 func (s *shopMachine) awaitEnd(t *testing.T, name string) {
 	t.Helper()
-	if err := poll(within(t, bootLimit), "the leak of "+name+" is stopped", func(ctx context.Context) (bool, error) {
+	if err := pollSlowly(within(t, bootLimit), "the leak of "+name+" is stopped", func(ctx context.Context) error {
 		pods, err := s.cluster.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
 		if err != nil {
-			return false, err
+			return err
 		}
 		for _, p := range pods.Items {
 			if p.Status.Reason == "Evicted" {
 				t.Logf("%s: %s", name, p.Status.Message)
-				return true, nil
+				return nil
 			}
 			for _, c := range p.Status.ContainerStatuses {
 				if end := c.LastTerminationState.Terminated; end != nil {
 					t.Logf("%s: %s, code %d after %v", name, end.Reason, end.ExitCode, end.FinishedAt.Sub(end.StartedAt.Time))
-					return true, nil
+					return nil
 				}
 			}
 		}
-		return false, fmt.Errorf("%s", podStates(pods.Items))
+		return fmt.Errorf("%s", podStates(pods.Items))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -98,12 +98,12 @@ func (s *shopMachine) expectUnharmed(t *testing.T) {
 	if l, ok := s.Console().Find(regexp.MustCompile(`no sign of life|Kernel panic`)); ok {
 		t.Errorf("the system suffered: %s", l.Text)
 	}
-	if events := s.do(t, "cat /sys/fs/cgroup/cairn/memory.events"); !strings.Contains(events, "\noom_kill 0") {
+	if events := does(t, s, "cat /sys/fs/cgroup/cairn/memory.events"); !strings.Contains(events, "\noom_kill 0") {
 		t.Errorf("the kernel killed a process of the system:\n%s", events)
 	}
 	pods, err := s.cluster.CoreV1().Pods(namespace).List(within(t, bootLimit), metav1.ListOptions{})
 	if err != nil || len(pods.Items) > 220 { // the cluster keeps 200 that have ended
 		t.Fatalf("%d Pod objects, %v", len(pods.Items), err)
 	}
-	t.Logf("%d Pod objects; %s", len(pods.Items), s.do(t, "grep MemAvailable /proc/meminfo"))
+	t.Logf("%d Pod objects; %s", len(pods.Items), does(t, s, "grep MemAvailable /proc/meminfo"))
 }

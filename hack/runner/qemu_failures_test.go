@@ -225,16 +225,15 @@ func checkEvidence(t *testing.T, all []history.Evidence, passed *regexp.Regexp) 
 func (u *upgrader) await(t *testing.T, limit time.Duration, what string, cond func(upgradeStatus) error) upgradeStatus {
 	t.Helper()
 	var last upgradeStatus
-	err := poll(within(t, limit), what, func(ctx context.Context) (bool, error) {
+	err := pollSlowly(within(t, limit), what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		st, err := u.ask(ctx)
 		if err != nil {
-			return false, err
+			return err
 		}
 		last = st
-		err = cond(st)
-		return err == nil, err
+		return cond(st)
 	})
 	if err != nil {
 		t.Fatal(err)

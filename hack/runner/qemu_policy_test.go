@@ -12,7 +12,7 @@ import (
 func TestVMNetworkPolicy(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/kube/battery/netpol", "kernel-config")
-	s := newShopMachine(t, "")
+	s := newShopMachine(t, 3, "")
 	const (
 		policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %[1]s}, spec: {podSelector: {matchLabels: {app: %[1]s}}, %s}}"
 		// A client asks from its first instruction on, and then logs each outcome that differs from the one before.

@@ -134,36 +134,30 @@ func inQEMU(act func(t *testing.T, s shop)) func(t *testing.T, s shop) {
 
 func openRecording(t *testing.T, dir string) *recording {
 	t.Helper()
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	rec, done, err := sweep.Open(filepath.Join(dir, baseFile), filepath.Join(dir, writesFile))
-	must(err)
-	t.Cleanup(func() { must(done()) })
+	must(t, err)
+	t.Cleanup(func() { must(t, done()) })
 	r := &recording{dir: dir, Recording: *rec, o: sweep.Options{Selector: selector.GRUB, Seed: 1}}
 	versions := map[slot.Slot]string{}
 	text, err := os.ReadFile(filepath.Join(dir, versionsFile))
-	must(err)
-	must(json.Unmarshal(text, &versions))
+	must(t, err)
+	must(t, json.Unmarshal(text, &versions))
 	bootPart, _ := partition.Find(partition.Table(true), partition.BootA)
 	for _, s := range []slot.Slot{slot.A, slot.B} {
 		var images [2]*os.File
 		for i, kind := range []string{"boot", "root"} {
 			images[i], err = os.Open(filepath.Join(dir, string(s)+"."+kind))
-			must(err)
-			t.Cleanup(func() { must(images[i].Close()) })
+			must(t, err)
+			t.Cleanup(func() { must(t, images[i].Close()) })
 		}
 		info, err := images[1].Stat()
-		must(err)
+		must(t, err)
 		release, err := sweep.ReadRelease(versions[s], images[0], bootPart.Size, images[1], info.Size())
-		must(err)
+		must(t, err)
 		r.o.Releases = append(r.o.Releases, release)
 	}
 	r.Phases, err = sweep.PhasesOfActs(r.Recording, versions)
-	must(err)
+	must(t, err)
 	return r
 }
 

@@ -10,13 +10,14 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/hack/vm"
 )
 
 // TestVMShop does to a machine with 1 GiB what happens in shops. It must be Ready again each time, without a hand.
 func TestVMShop(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "init", "pkg/store/space", "kernel-config")
-	s := newShopMachine(t, "")
+	s := newShopMachine(t, 1, "")
 	for _, tt := range []struct {
 		name string
 		run  func(*testing.T)
@@ -39,11 +40,13 @@ type shopMachine struct {
 	image   string
 }
 
-// newShopMachine starts a server with a configuration and waits until it is Ready.
-func newShopMachine(t *testing.T, config string) *shopMachine {
+// newShopMachine starts a server with a configuration and waits until it is Ready. In emulation its clock is slower by a factor.
+func newShopMachine(t *testing.T, slower int, config string) *shopMachine {
 	t.Helper()
 	built := builtImage(t)
-	m := newTestVM(t, built, VMOptions{Config: []byte(config)})
+	pace, err := vm.NewPace(t.Context(), slower)
+	must(t, err)
+	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte(config)})
 	power(t, m)
 	cluster, err := Access(within(t, bootLimit), m, built, m.o.Dir)
 	if err != nil {
@@ -59,15 +62,6 @@ func (s *shopMachine) ready(t *testing.T) {
 	if err := s.cluster.WaitNodeReady(within(t, bootLimit), s.Name()); err != nil {
 		t.Fatal(err)
 	}
-}
-
-func (s *shopMachine) do(t *testing.T, line string) string {
-	t.Helper()
-	out, err := s.Run(within(t, bootLimit), line)
-	if err != nil {
-		t.Fatalf("%s: %v", line, err)
-	}
-	return strings.TrimSpace(out)
 }
 
 func (s *shopMachine) testForks(t *testing.T) {
@@ -103,10 +97,10 @@ func (s *shopMachine) testForks(t *testing.T) {
 // testHangingMount freezes a file system with a process that writes to it. It waits as it would for a server that is switched off.
 func (s *shopMachine) testHangingMount(t *testing.T) {
 	from := s.Console().Len()
-	s.do(t, `sysctl -w kernel.hung_task_timeout_secs=20 && mkdir -p /tmp/nas && dd if=/dev/zero of=/var/nas.img bs=1M count=16 && mkfs.ext4 -q /var/nas.img &&
+	does(t, s, `sysctl -w kernel.hung_task_timeout_secs=20 && mkdir -p /tmp/nas && dd if=/dev/zero of=/var/nas.img bs=1M count=16 && mkfs.ext4 -q /var/nas.img &&
 		mount -o loop /var/nas.img /tmp/nas && fsfreeze --freeze /tmp/nas && (setsid sh -c 'echo x > /tmp/nas/x' > /dev/null 2>&1 < /dev/null &)`)
 	s.says(t, `blocked for more than \d+ seconds`, from, bootLimit)
-	s.do(t, "fsfreeze --unfreeze /tmp/nas && sync && umount /tmp/nas && rm /var/nas.img")
+	does(t, s, "fsfreeze --unfreeze /tmp/nas && sync && umount /tmp/nas && rm /var/nas.img")
 	if _, ok := s.Console().Find(regexp.MustCompile("Kernel panic")); ok {
 		t.Error("the kernel gave up")
 	}
@@ -115,7 +109,7 @@ func (s *shopMachine) testHangingMount(t *testing.T) {
 
 func (s *shopMachine) testHangingProcess(t *testing.T) {
 	from := s.Console().Len()
-	s.do(t, `kill -STOP $(cat /sys/fs/cgroup/cairn/node/cgroup.procs)`)
+	does(t, s, `kill -STOP $(cat /sys/fs/cgroup/cairn/node/cgroup.procs)`)
 	_, from = s.says(t, "node .*no sign of life", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
@@ -123,12 +117,12 @@ func (s *shopMachine) testHangingProcess(t *testing.T) {
 
 func (s *shopMachine) testDiskError(t *testing.T) {
 	from := s.Console().Len()
-	s.do(t, `echo test > /sys/fs/ext4/$(basename $(grep " /var " /proc/mounts | cut -d" " -f1))/trigger_fs_error`)
+	does(t, s, `echo test > /sys/fs/ext4/$(basename $(grep " /var " /proc/mounts | cut -d" " -f1))/trigger_fs_error`)
 	_, from = s.says(t, "the machine restarts to repair it", from, bootLimit)
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
-	if out := s.do(t, "cairnctl status"); !strings.Contains(out, "repairs within a day: 1") {
+	if out := does(t, s, "cairnctl status"); !strings.Contains(out, "repairs within a day: 1") {
 		t.Errorf("the status does not tell of the repair:\n%s", out)
 	}
 }
@@ -136,11 +130,11 @@ func (s *shopMachine) testDiskError(t *testing.T) {
 func (s *shopMachine) testFullDisk(t *testing.T) {
 	const file = "/var/till.db"
 	from := s.Console().Len()
-	s.do(t, "dd if=/dev/zero of="+file+" bs=1M; sync; cairnctl reboot")
+	does(t, s, "dd if=/dev/zero of="+file+" bs=1M; sync; cairnctl reboot")
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
-	s.do(t, "rm "+file)
+	does(t, s, "rm "+file)
 	if err := s.cluster.createPod(within(t, bootLimit), "after", s.image); err != nil {
 		t.Fatal(err)
 	}

@@ -30,9 +30,9 @@ const (
 func command(t *testing.T, m *VM, line string) {
 	t.Helper()
 	ctx := within(t, trialLimit)
-	err := poll(ctx, m.Name()+" can be asked", func(ctx context.Context) (bool, error) {
+	err := pollSlowly(ctx, m.Name()+" can be asked", func(ctx context.Context) error {
 		_, err := m.Run(ctx, "cairnctl upgrade status")
-		return err == nil, err
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)

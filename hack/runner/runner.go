@@ -42,10 +42,9 @@ type Machine interface {
 // to path.
 func writeKubeconfig(ctx context.Context, m Machine, path string) error {
 	var text string
-	err := poll(ctx, m.Name()+" has made its kubeconfig", func(ctx context.Context) (bool, error) {
-		var err error
+	err := pollSlowly(ctx, m.Name()+" has made its kubeconfig", func(ctx context.Context) (err error) {
 		text, err = m.Run(ctx, "cat /etc/cairn/kubeconfig")
-		return err == nil, err
+		return err
 	})
 	if err != nil {
 		return err

@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
@@ -59,6 +61,19 @@ func poll(ctx context.Context, what string, cond func(context.Context) (bool, er
 		return done, nil
 	})
 	if err != nil {
+		return fmt.Errorf("wait until %s: %w", what, errors.Join(err, last))
+	}
+	return nil
+}
+
+// pollSlowly is poll for a cond that makes a machine work. An ssh session costs an emulated machine a second of its
+// processor, so the pauses grow with the time that cond takes.
+func pollSlowly(ctx context.Context, what string, cond func(context.Context) error) error {
+	var last error
+	if err := retry.Poll(ctx, 500*time.Millisecond, func(ctx context.Context) bool {
+		last = cond(ctx)
+		return last == nil
+	}); err != nil {
 		return fmt.Errorf("wait until %s: %w", what, errors.Join(err, last))
 	}
 	return nil

@@ -45,7 +45,11 @@ func moduleVersions(ctx context.Context, file string) (map[string]string, error)
 func linkerFlags(version string, modules map[string]string) []string {
 	flags := []string{"-s", "-w", "-X=github.com/cairn-os/cairn/pkg/upgrade/release.Version=" + version,
 		"-X=" + containerdModule + "/version.Version=" + modules[containerdModule]}
-	kube := modules[kubernetesModule]
+	return append(flags, KubernetesFlags(modules[kubernetesModule])...)
+}
+
+// KubernetesFlags returns the linker flags that tell Kubernetes' packages their version, such as "v1.37.3".
+func KubernetesFlags(kube string) (flags []string) {
 	parts := strings.SplitN(strings.TrimPrefix(kube, "v"), ".", 3)
 	for _, pkg := range []string{"k8s.io/component-base/version", "k8s.io/client-go/pkg/version"} {
 		for _, x := range []struct{ name, value string }{
