@@ -78,8 +78,8 @@ type Spec struct {
 	Tools string
 }
 
-// ToolPackages is what Build needs in Spec.Tools.
-var ToolPackages = []string{"e2fsprogs"}
+// ToolPackages is what Build needs in Spec.Tools, and Compress in its tools.
+var ToolPackages = []string{"e2fsprogs", "zstd"}
 
 // Build writes the raw, sparse disk image to the path out, replacing what is
 // there. It sets SOURCE_DATE_EPOCH for this process while it runs, because the

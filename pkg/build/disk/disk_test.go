@@ -112,7 +112,7 @@ func TestBuildTwiceGivesTheSameBytes(t *testing.T) {
 	packed := []string{first + ".zst", second + ".zst"}
 	for i, image := range []string{first, second} {
 		start := time.Now()
-		if err := Compress(t.Context(), image, packed[i]); err != nil {
+		if err := Compress(t.Context(), s.Tools, image, packed[i]); err != nil {
 			t.Fatal(err)
 		}
 		t.Logf("compressed in %v", time.Since(start))

@@ -7,56 +7,23 @@ import (
 	"io"
 	"os"
 
-	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/progress"
 )
 
-// window is how far back the compressor looks: what any zstd accepts unasked.
-const window = 8 << 20
-
-// Compress writes the zstd form of the image in to the path out. The same
-// input gives the same output, whatever the machine.
-func Compress(ctx context.Context, in, out string) (err error) {
-	step := progress.FromContext(ctx).Start("disk: compress")
-	defer step.Done(&err)
-	src, err := os.Open(in)
-	if err != nil {
-		return fmt.Errorf("compress: %w", err)
+// Compress writes the zstd form of the image in to the path out. It runs the zstd of tools, a tree with ToolPackages, so the same
+// input gives the same output on every machine.
+func Compress(ctx context.Context, tools, in, out string) (err error) {
+	defer progress.FromContext(ctx).Start("disk: compress").Done(&err)
+	// Programs share code that lies far apart. A window of 128 MiB is the largest that zstd unpacks without a flag.
+	// Measured in 2026-12: 117 MB at this level, 129 MB at level 11 in a quarter of the time.
+	cmd := debian.Command(ctx, tools, "usr/bin/zstd", "-19", "--long=27", "--threads=0", "--force", "-o", out+".tmp", in)
+	if text, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("compress %s: %w: %s", in, err, text)
 	}
-	defer src.Close()
-	tmp := out + ".tmp"
-	dst, err := os.Create(tmp)
-	if err != nil {
-		return fmt.Errorf("compress: %w", err)
-	}
-	if err := errors.Join(compress(ctx, dst, src), dst.Close()); err != nil {
-		return errors.Join(fmt.Errorf("compress %s: %w", in, err), os.Remove(tmp))
-	}
-	return os.Rename(tmp, out)
-}
-
-func compress(ctx context.Context, dst io.Writer, src io.Reader) error {
-	// One goroutine: with more, how writes fall into blocks could vary.
-	z, err := zstd.NewWriter(dst, zstd.WithEncoderLevel(zstd.SpeedBestCompression), zstd.WithWindowSize(window), zstd.WithEncoderConcurrency(1))
-	if err != nil {
-		return err
-	}
-	buf := make([]byte, 1<<20)
-	for ctx.Err() == nil {
-		n, err := io.ReadFull(src, buf)
-		if _, err := z.Write(buf[:n]); err != nil {
-			return err
-		}
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-			return z.Close()
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return ctx.Err()
+	return os.Rename(out+".tmp", out)
 }
 
 // Copy copies an image and keeps its holes. It replaces out when the copy is

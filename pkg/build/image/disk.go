@@ -45,7 +45,7 @@ func (b *Builder) lock(ctx context.Context) (unlock func(), err error) {
 }
 
 // Image builds the disk image and all it consists of, and writes the outputs.
-// compress adds disk.img.zst, which takes a minute and which a machine that
+// compress adds disk.img.zst, which takes minutes and which a machine that
 // runs here does not need.
 func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 	unlock, err := b.lock(ctx)
@@ -214,13 +214,21 @@ func (b *Builder) compress(ctx context.Context, raw string) (string, error) {
 	}
 	k.String(raw) // its directory is named by its inputs
 	dir, err := b.cache.Get(ctx, k, func(ctx context.Context, dir string) error {
-		return disk.Compress(ctx, raw, filepath.Join(dir, "disk.img.zst"))
+		return b.zstd(ctx, raw, filepath.Join(dir, "disk.img.zst"))
 	})
 	if err != nil {
 		return "", err
 	}
 	to := filepath.Join(b.Dir(), "disk.img.zst")
 	return to, disk.Copy(filepath.Join(dir, "disk.img.zst"), to)
+}
+
+func (b *Builder) zstd(ctx context.Context, in, out string) error {
+	tools, _, err := b.archive.Tree(ctx, append(grub.Packages, disk.ToolPackages...)...)
+	if err != nil {
+		return err
+	}
+	return disk.Compress(ctx, tools, in, out)
 }
 
 // LargeSectors writes out/<target>/disk-4k.img.zst, the image for disks with sectors of 4096 bytes, and adds it to the summary.
@@ -234,7 +242,7 @@ func (b *Builder) LargeSectors(ctx context.Context, out *Output) error {
 		return err
 	}
 	out.Summary += "  for disks with sectors of 4096 bytes: " + raw + ".zst\n"
-	return disk.Compress(ctx, raw, raw+".zst")
+	return b.zstd(ctx, raw, raw+".zst")
 }
 
 // describe writes the summary and, of what is to be given away, the manifest.
