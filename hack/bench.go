@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -122,14 +123,20 @@ type benchClusterOptions struct {
 func benchClusterCommand() *cobra.Command {
 	var o benchClusterOptions
 	cmd := &cobra.Command{
-		Use:   "cluster",
-		Short: "Measure machines and clusters beside vanilla Kubernetes: 25 minutes (needs root)",
+		Use:   "cluster [size|vm|batteries|single|cluster]...",
+		Short: "Measure machines and clusters beside vanilla Kubernetes: 40 minutes (needs root)",
 		Long: "Measure machines and clusters beside vanilla Kubernetes of the same version, from the same modules: etcd, containerd\n" +
 			"and Kubernetes' own programs with kubeadm's flags. Both run as machines in namespaces of this one. Power-on to Ready,\n" +
-			"what idle machines use, pods started and deleted, and the API's latency meanwhile.",
-		Example: "  ./build.sh bench cluster\n  ./build.sh bench cluster --quick\n  ./build.sh bench cluster --idle 1h",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return benchCluster(cmd, o) },
+			"what idle machines use, pods started and deleted, and the API's latency meanwhile.\n\n" +
+			"  size       the compressed image, and each battery's part of it\n" +
+			"  vm         the memory of an idle server with 1 GiB, in QEMU\n" +
+			"  batteries  the memory of each battery\n" +
+			"  single     a single server beside vanilla\n" +
+			"  cluster    three servers and an agent beside vanilla",
+		Example:   "  ./build.sh bench cluster\n  ./build.sh bench cluster --quick\n  ./build.sh bench cluster size vm --idle 1h",
+		Args:      cobra.OnlyValidArgs,
+		ValidArgs: clusterbench.Parts,
+		RunE:      func(cmd *cobra.Command, parts []string) error { return benchCluster(cmd, o, parts) },
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.quick, "quick", false, "a single server each, a few minutes: shows that it works, its figures are no basis for anything")
@@ -139,7 +146,7 @@ func benchClusterCommand() *cobra.Command {
 	return cmd
 }
 
-func benchCluster(cmd *cobra.Command, o benchClusterOptions) error {
+func benchCluster(cmd *cobra.Command, o benchClusterOptions, parts []string) error {
 	ctx := cmd.Context()
 	if err := nodens.Available(); err != nil {
 		return err
@@ -157,11 +164,16 @@ func benchCluster(cmd *cobra.Command, o benchClusterOptions) error {
 	if o.quick {
 		measured.Plan = clusterbench.Quick
 	}
-	if measured.Built, err = b.Image(ctx, false); err != nil {
+	if len(parts) > 0 {
+		measured.Plan.Parts = parts
+	}
+	if measured.Built, err = b.Image(ctx, slices.Contains(measured.Plan.Parts, "size")); err != nil {
 		return err
 	}
-	if measured.Upstream, err = b.Upstream(ctx, clusterbench.PeerInit); err != nil {
-		return err
+	if measured.Plan.NeedsPeer() {
+		if measured.Upstream, err = b.Upstream(ctx, clusterbench.PeerInit); err != nil {
+			return err
+		}
 	}
 	report, err := clusterbench.Run(ctx, measured)
 	if err != nil {

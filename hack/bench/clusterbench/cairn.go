@@ -24,6 +24,8 @@ type cairn struct {
 	built *image.Output
 	// first is the server by which others join.
 	first string
+	// disable are the batteries that the first server has off.
+	disable []string
 }
 
 func (*cairn) name() string { return "cairn" }
@@ -54,7 +56,7 @@ func (k *cairn) cloudConfig(m *machine) string {
 	case m.url() != k.first:
 		return fmt.Sprintf("cairn: {role: server, server_url: %q, token: %s}\n", k.first, joinSecret)
 	}
-	return fmt.Sprintf("cairn: {token: %s}\n", joinSecret)
+	return fmt.Sprintf("cairn: {token: %s, cluster: {disable: [%s]}}\n", joinSecret, strings.Join(k.disable, ", "))
 }
 
 // attend has nothing to do: that is the point.

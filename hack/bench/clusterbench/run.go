@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -18,27 +19,40 @@ import (
 
 // Plan says how much is measured. The two systems take turns in each round.
 type Plan struct {
-	Starts  int           // of each sort
-	Settle  time.Duration // for how long a machine is left alone before it counts as idle
-	Idle    time.Duration // for how long it is watched then
-	Pods    int
-	Rounds  int           // in which pods start and go, and in which clients ask
-	Asked   time.Duration // how long clients ask the API in each round
-	Cluster bool          // whether three servers and an agent are measured as well
+	Starts int           // of each sort
+	Settle time.Duration // for how long a machine is left alone before it counts as idle
+	Idle   time.Duration // for how long it is watched then
+	Pods   int
+	Rounds int           // in which pods start and go, and in which clients ask
+	Asked  time.Duration // how long clients ask the API in each round
+	Parts  []string      // of Parts
 }
 
-// Full takes about 25 minutes.
-var Full = Plan{Starts: 3, Settle: time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Cluster: true}
+// Parts are what can be measured: the image's size, a server in QEMU, the memory of each battery, and beside vanilla Kubernetes a
+// single server and a cluster.
+var Parts = []string{"size", "vm", "batteries", "single", "cluster"}
+
+// NeedsPeer reports whether vanilla Kubernetes takes part.
+func (p Plan) NeedsPeer() bool {
+	return slices.Contains(p.Parts, "single") || slices.Contains(p.Parts, "cluster")
+}
+
+// Full takes about 40 minutes.
+var Full = Plan{Starts: 3, Settle: time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
 
 // Quick takes about three minutes.
-var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second}
+var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"size", "single"}}
 
 // Budgets. The report marks the figures that miss theirs.
 const (
-	agentMiB   = 128 // a whole agent, idle
-	perPodMB   = 6   // a pod's shim and pause
-	startGoal  = 1   // of vanilla's time
-	halfOfEtcd = 0.5 // of what etcd writes
+	serverMiB    = 330 // a whole server, idle
+	imageMB      = 125
+	batteriesMiB = 30
+	batteriesMB  = 8
+	agentMiB     = 128 // a whole agent, idle
+	perPodMB     = 6   // a pod's shim and pause
+	startGoal    = 1   // of vanilla's time
+	halfOfEtcd   = 0.5 // of what etcd writes
 )
 
 // PeerInit is the main that a vanilla machine starts with, for
@@ -48,7 +62,7 @@ const PeerInit = "./hack/bench/peerinit"
 // Options say what is measured and where.
 type Options struct {
 	Built    *image.Output
-	Upstream *binaries.Set // with PeerInit
+	Upstream *binaries.Set // with PeerInit; nil unless the plan needs the peer
 	Plan     Plan
 	Dir      string // the machines' trees and disks go below; on the disk that is to be measured
 }
@@ -73,21 +87,26 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.Dir)) }()
-	peer, err := describe(ctx, o.Upstream)
-	if err != nil {
-		return nil, err
+	peer := "none"
+	if o.Plan.NeedsPeer() {
+		if peer, err = describe(ctx, o.Upstream); err != nil {
+			return nil, err
+		}
 	}
 	finish := bench.Begin(ctx, peer)
-	if err := r.part(ctx, "single server", r.single); err != nil {
-		return nil, err
+	parts := map[string]func(context.Context) error{
+		"size": r.sizes, "vm": r.wholeMachine, "batteries": r.batteryMemory, "single": r.single, "cluster": r.three,
 	}
-	if r.Plan.Cluster {
-		if err := r.part(ctx, "three servers and an agent", r.three); err != nil {
+	for _, name := range o.Plan.Parts {
+		if err := r.part(ctx, name, parts[name]); err != nil {
 			return nil, err
 		}
 	}
 	report = finish()
-	report.Figures = r.figures
+	report.Figures, report.Notes = r.figures, r.notes
+	if !o.Plan.NeedsPeer() {
+		return report, nil
+	}
 	report.Notes = append(r.notes,
 		fmt.Sprintf("starts: median of %d, on an empty disk; \"again\" is after a power cut, with the disk kept; cold is without the disk cache", r.Plan.Starts),
 		fmt.Sprintf("pods: median of %d times; API: clients ask for %d times %s, with both systems and all pods on this machine", r.Plan.Rounds+1, r.Plan.Rounds, r.Plan.Asked),
