@@ -41,7 +41,7 @@ func (p Plan) NeedsPeer() bool {
 var Full = Plan{Starts: 3, Settle: time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
 
 // Quick takes about three minutes.
-var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"size", "single"}}
+var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"single"}}
 
 // Budgets. The report marks the figures that miss theirs.
 const (
