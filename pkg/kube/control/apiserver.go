@@ -35,10 +35,14 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 	if err != nil {
 		return fmt.Errorf("complete configuration: %w", err)
 	}
+	builtIn := config.KubeAPIs.ControlPlane.Generic
+	openAPIV2 := builtIn.OpenAPIConfig
+	builtIn.OpenAPIConfig = nil
 	server, err := apiserver.CreateServerChain(completed)
 	if err != nil {
 		return fmt.Errorf("create: %w", err)
 	}
+	serveOpenAPIV2(server.GenericAPIServer.NextDelegate().(*genericapiserver.GenericAPIServer), openAPIV2)
 	if extension != nil {
 		if err := extension.Install(server.GenericAPIServer, config.KubeAPIs.ControlPlane.VersionedInformers); err != nil {
 			return fmt.Errorf("extend: %w", err)

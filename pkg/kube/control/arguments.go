@@ -105,6 +105,9 @@ func controllerManagerArguments(o Options) []string {
 		"--cluster-cidr=" + prefixes(o.Settings.PodCIDRs),
 		"--service-cluster-ip-range=" + prefixes(o.Settings.ServiceCIDRs),
 	}
+	if o.checksPolicies() {
+		args = append(args, "--controllers=*,-validatingadmissionpolicy-status-controller")
+	}
 	if !o.Arguments.names(managerName, "node-cidr-mask-size") {
 		args = append(args, maskArguments(o.Settings.PodCIDRs)...)
 	}

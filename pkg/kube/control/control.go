@@ -152,6 +152,9 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 		return nil, err
 	}
 	work := &controllers{p.components, o.Controllers, p.rotationLeader, p.client, log}
+	if o.checksPolicies() {
+		work.own = append(slices.Clip(work.own), Controller{Name: "policy types", Run: checkPolicies})
+	}
 	if p.leadership, err = newLeadership(o, p.config, log, work.run); err != nil {
 		return nil, err
 	}

@@ -101,6 +101,7 @@ func TestPlane(t *testing.T) {
 	t.Run("arguments", func(t *testing.T) { testExtra(t, client) })
 	t.Run("host ports", func(t *testing.T) { testHostPorts(t, client) })
 	t.Run("pod security", func(t *testing.T) { testPodSecurity(t, client) })
+	t.Run("schemas", func(t *testing.T) { testSchemas(t, client) })
 	t.Run("audit", func(t *testing.T) { testAudit(t, client, o) })
 	t.Run("metrics", func(t *testing.T) { testExpiryMetric(t, client) })
 	t.Run("operator", func(t *testing.T) { testOperator(t, o) })
