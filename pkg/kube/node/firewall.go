@@ -58,6 +58,9 @@ func (n *node) firewallRules(nodes, pods []any) firewall.Rules {
 			rules.Members = append(rules.Members, podnet.Sources(other, n.Settings.Flannel)...)
 		}
 	}
+	if n.Settings.Flannel == "none" { // Calico and Cilium give out addresses without regard to the nodes' shares
+		rules.Members = append(rules.Members, n.Settings.PodCIDRs...)
+	}
 	slices.SortFunc(rules.Members, netip.Prefix.Compare) // the lists come in any order
 	rules.Members = slices.Compact(rules.Members)
 	for _, object := range pods {

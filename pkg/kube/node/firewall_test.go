@@ -38,6 +38,7 @@ func TestFirewallRules(t *testing.T) {
 	n.Firewall.Open = []string{"tcp/9100"}
 	for backend, want := range map[string][]string{
 		"vxlan":   {"192.0.2.8/32", "192.0.2.9/32", "198.51.100.9/32", "2001:db8::9/128"},
+		"none":    {"10.42.0.0/16", "192.0.2.8/32", "192.0.2.9/32", "198.51.100.9/32", "2001:db8::9/128"},
 		"host-gw": {"10.42.2.0/24", "10.42.3.0/24", "192.0.2.8/32", "192.0.2.9/32", "198.51.100.9/32", "2001:db8::9/128"},
 	} {
 		n.Settings.Flannel = backend

@@ -164,7 +164,7 @@ func Sources(n *corev1.Node, backend string) []netip.Prefix {
 			all = append(all, netip.PrefixFrom(a, a.BitLen()))
 		}
 	}
-	if backend == hostgwBackend || backend == noBackend { // others wrap the packets of pods
+	if backend == hostgwBackend { // others wrap the packets of pods
 		for _, text := range cidrs(n) {
 			if p, err := netip.ParsePrefix(text); err == nil {
 				all = append(all, p)
