@@ -2,13 +2,17 @@ package node
 
 import (
 	"context"
+	"net/netip"
+	"time"
 
+	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/kube/battery/enabled"
 	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
 	"github.com/cairn-os/cairn/pkg/kube/battery/storage"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // runBatteries runs the node's part of the batteries that the cluster has, until ctx ends or the cluster has others.
@@ -34,4 +38,21 @@ func (n *node) runBatteries(ctx context.Context) error {
 		return netpol.Remove(ctx)
 	})
 	return parts.Wait()
+}
+
+// awaitNames returns when this machine's DNS knows the cluster's Services, or after 15 s. Pods would start a moment earlier otherwise, and
+// many programs end if their first query fails.
+func (n *node) awaitNames(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	if on, err := enabled.Get(ctx, n.client); err != nil || !on.Has(enabled.DNS) {
+		return // a new cluster has no pods yet
+	}
+	query := new(dns.Msg).SetQuestion("kubernetes.default.svc."+n.Settings.ClusterDomain+".", dns.TypeA)
+	if err := retry.Poll(ctx, 50*time.Millisecond, func(ctx context.Context) bool {
+		answer, err := dns.ExchangeContext(ctx, query, netip.AddrPortFrom(n.Settings.DNSIPs()[0], 53).String())
+		return err == nil && answer.Rcode == dns.RcodeSuccess
+	}); err != nil {
+		n.log.Warn("pods start before names resolve; see 'cairnctl logs dns'")
+	}
 }

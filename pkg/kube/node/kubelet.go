@@ -89,6 +89,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 	}
 	if serverReady(n.balancer) {
 		n.policies.Await(ctx)
+		n.awaitNames(ctx)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)
 }
