@@ -71,7 +71,7 @@ func newRoot(p paths) *cobra.Command {
 		id, title string
 		commands  []*cobra.Command
 	}{
-		{"look", "Look at the node:", []*cobra.Command{statusCommand(n), logsCommand(n), versionCommand()}},
+		{"look", "Look at the node:", []*cobra.Command{statusCommand(n), logsCommand(n), volumesCommand(p.root), versionCommand()}},
 		{"steer", "Control the node:", []*cobra.Command{
 			processCommand(n, "restart"), processCommand(n, "stop"), processCommand(n, "start"),
 			shutdownCommand(n, "reboot", "Restart the machine in order"),
