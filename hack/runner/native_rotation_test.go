@@ -50,6 +50,7 @@ func TestNativeRotation(t *testing.T) {
 	f.waitVoters(ctx, t, "vault-1", "vault-1", "vault-2", "vault-3")
 	r := &rotated{f: f, keeper: keeperToken(ctx, t, c), doors: map[string]*door{}}
 	for _, name := range []string{"vault-1", "vault-2", "vault-3"} {
+		shows(t, f.machine(name), "cairnctl status", `control +ready`) // a server that is still starting cannot take part
 		r.doors[name] = f.keeperDoor(ctx, t, name, r.keeper)
 	}
 	if !t.Run("in use", func(t *testing.T) { testReplacedInUse(t, r) }) {
@@ -167,14 +168,19 @@ func testReplacedInUse(t *testing.T, r *rotated) {
 		w.begin()
 	}
 	begin := time.Now()
+	running, giveUp := context.WithCancel(ctx)
+	defer giveUp()
 	told := make(chan error, 1)
 	var out string
 	go func() {
 		var err error
 		out, err = f.machine("vault-2").Run(ctx, "cairnctl certificate rotate --yes 2>&1")
-		told <- err
+		if told <- err; err != nil {
+			t.Errorf("cairnctl certificate rotate: %v\n%s", err, out)
+			giveUp()
+		}
 	}()
-	stages := r.followStages(ctx, t, "vault-1", func(stage string) {
+	stages := r.followStages(running, t, "vault-1", func(stage string) {
 		t.Logf("%.0f s after the begin: %s", time.Since(begin).Seconds(), stage)
 		r.reachAll(ctx, t)
 	})
