@@ -28,8 +28,9 @@ func testCommand() *cobra.Command {
 			"  sweep   power cuts at every moment of an upgrade, judged by the boot selector's rules, and more than a\n" +
 			"          hundred of them booted in QEMU; CAIRN_RECORDING=DIR keeps what was recorded, and uses it again.\n" +
 			"          \"all\" runs a sample\n" +
-			"  conformance  Kubernetes' conformance tests on two machines in namespaces; needs root, an hour.\n" +
-			"          CAIRN_FOCUS=PATTERN chooses some of them. Results go to out/conformance/",
+			"  conformance  Kubernetes' conformance tests and its tests of NetworkPolicies, on two machines in namespaces; needs\n" +
+			"          root, an hour. Results go to out/conformance/. --run TestConformance/kubernetes or TestConformance/policies\n" +
+			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests",
 		Example: "  ./build.sh test\n  ./build.sh test unit\n  ./build.sh test all --run TestVMUpgrade\n" +
 			"  CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run TestCluster",
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"strings"
@@ -19,6 +20,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 
+	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
@@ -41,7 +43,7 @@ func (s *Suite) Images(ctx context.Context, archive *debian.Archive, pause strin
 	if err != nil {
 		return nil, err
 	}
-	wanted, err := output(ctx, filepath.Join(s.dir, "e2e.test"), "--list-images")
+	wanted, err := child.Output(exec.CommandContext(ctx, filepath.Join(s.dir, "e2e.test"), "--list-images"))
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +157,7 @@ func (p *packer) layer(files fs.FS) v1.Layer {
 func (p *packer) busybox(ctx context.Context, archive *debian.Archive) v1.Layer {
 	const program = "usr/bin/busybox"
 	tree, _, fetchErr := archive.Tree(ctx, "busybox-static", "bash-static")
-	applets, err := output(ctx, filepath.Join(tree, program), "--list")
+	applets, err := child.Output(exec.CommandContext(ctx, filepath.Join(tree, program), "--list"))
 	p.err = errors.Join(p.err, fetchErr, err)
 	files := fstest.MapFS{"bin": link("usr/bin"), "tmp": sticky, "etc/passwd": text(users), "etc/group": text(groups)}
 	for applet := range strings.FieldsSeq(applets) {

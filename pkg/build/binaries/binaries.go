@@ -6,10 +6,8 @@
 package binaries
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path"
@@ -177,14 +175,6 @@ func goCommand(ctx context.Context, repo string, env []string, args ...string) e
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = repo
 	cmd.Env = slices.Concat(os.Environ(), []string{"GOFLAGS=", "GOOS=linux"}, env)
-	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
-	child.Bind(cmd)
-	if err := cmd.Run(); err != nil {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return fmt.Errorf("go %s: %w\n%s", args[0], err, bytes.TrimSpace(out.Bytes()))
-	}
-	return nil
+	_, err := child.Output(cmd)
+	return cmp.Or(ctx.Err(), err)
 }
