@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -69,6 +70,7 @@ func TestNativeBatteries(t *testing.T) {
 		shows(t, s.server, "kubectl get hpa shop", `cpu: \d+%`)
 	})
 	t.Run("names during restarts", s.testRestarts)
+	t.Run("names after a power cut", s.testFirstQueries)
 	t.Run("off and on", s.testSwitching)
 	t.Run("volumes", s.testVolumes)
 }
@@ -88,22 +90,29 @@ func shopImages(t *testing.T) map[string]v1.Image {
 	must(t, err)
 	images := map[string]v1.Image{"shop/hello:1": image}
 	if path, err := exec.LookPath("traefik"); err == nil {
-		program, err := os.ReadFile(path)
-		must(t, err)
-		const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
-		ld, err := os.ReadFile("/" + loader)
-		must(t, err)
-		var layer bytes.Buffer
-		w := tar.NewWriter(&layer)
-		must(t, w.AddFS(fstest.MapFS{"traefik": {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
-		must(t, w.Close())
-		image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
-		must(t, err)
-		image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/traefik"}})
-		must(t, err)
-		images["library/traefik:v3.7.13"] = image
+		images["library/traefik:v3.7.13"] = imageOf(t, path)
 	}
 	return images
+}
+
+// imageOf returns the demonstration's image with a static program in its root, which it starts.
+func imageOf(t *testing.T, path string) v1.Image {
+	image, err := tarball.ImageFromPath(builtImage(t).Hello, nil)
+	must(t, err)
+	program, err := os.ReadFile(path)
+	must(t, err)
+	const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
+	ld, err := os.ReadFile("/" + loader)
+	must(t, err)
+	var layer bytes.Buffer
+	w := tar.NewWriter(&layer)
+	must(t, w.AddFS(fstest.MapFS{filepath.Base(path): {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
+	must(t, w.Close())
+	image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
+	must(t, err)
+	image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/" + filepath.Base(path)}})
+	must(t, err)
+	return image
 }
 
 // startMirror serves images as a mirror of the registry host. The mirror has an authority of its own and wants a password. It returns the
@@ -240,6 +249,19 @@ func (s *batteryShop) testRestarts(t *testing.T) {
 	}
 }
 
+// testFirstQueries cuts the power of a pod's own machine. Many programs end if their first query fails.
+func (s *batteryShop) testFirstQueries(t *testing.T) {
+	does(t, s.server, "kubectl run early --image "+builtImage(t).HelloTag+` --overrides '{"spec": {"nodeName": "hub"}}' --command -- /bin/busybox sh -c '
+		for i in $(seq 200); do nslookup -type=a -retry=1 shop.default.svc.cluster.local >/dev/null && echo answered || echo lost; done | uniq -c
+		exec sleep 1d'`)
+	shows(t, s.server, "kubectl logs early", "^200 answered$")
+	s.restartServer(t, "")
+	shows(t, s.server, "kubectl get pod early", `Running +1 `)
+	if out := shows(t, s.server, "kubectl logs early", `\d+ (answered|lost)`); out != "200 answered" {
+		t.Errorf("the pod's first queries: %s", out)
+	}
+}
+
 func (s *batteryShop) restartServer(t *testing.T, disable string) {
 	t.Helper()
 	does(t, s.server, "cat > /var/lib/cairn/config.d/off.yaml", "cairn: {cluster: {disable: ["+disable+"]}}")
@@ -266,6 +288,7 @@ func (s *batteryShop) testSwitching(t *testing.T) {
 func (s *batteryShop) testVolumes(t *testing.T) {
 	does(t, s.server, "kubectl delete pods -l app=shop")
 	shows(t, s.server, inPod("deploy/shop", "cat /data/sold"), "^12 rolls$")
+	shows(t, s.agent, "cairnctl volumes", `default +sales +0\.\d MiB +pvc-`)
 	shows(t, s.server, "kubectl --as system:node:hub --as-group system:nodes delete pv --all --dry-run=server", "only local volumes of its own")
 	does(t, s.server, "echo '# closed' > "+manifests+"shop.yaml")
 	shows(t, s.server, "kubectl get pv", "No resources found")
