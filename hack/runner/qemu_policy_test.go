@@ -17,7 +17,7 @@ func TestVMNetworkPolicy(t *testing.T) {
 		policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %[1]s}, spec: {podSelector: {matchLabels: {app: %[1]s}}, %s}}"
 		// A client asks from its first instruction on, and then logs each outcome that differs from the one before.
 		client = `{apiVersion: v1, kind: Pod, metadata: {name: %[1]s, labels: {app: %[1]s}}, spec: {containers: [{name: c, image: %q, command: [/bin/busybox, sh, -c,
-  'while :; do now=blocked; timeout 5 nc %s </dev/null && now=open; [ $now = "$was" ] || echo $now; was=$now; sleep 1; done']}]}}`
+  'while :; do now=blocked; timeout 5 nc %s </dev/null >/dev/null && now=open; [ $now = "$was" ] || echo $now; was=$now; sleep 1; done']}]}}`
 		queued = "awk '{print $8}' /proc/net/netfilter/nfnetlink_queue"
 		log    = "awk '/stdout/ {print $4}' /var/log/pods/default_%s_*/c/0.log | xargs"
 	)
@@ -39,7 +39,7 @@ func TestVMNetworkPolicy(t *testing.T) {
 
 	// Without CONFIG_NETFILTER_NETLINK_GLUE_CT every packet would be queued, not only the first ones.
 	before, _ := strconv.Atoi(does(t, s, queued))
-	does(t, s, inPod("friend", `(echo GET / HTTP/1.0; sleep 2; for i in $(seq 40); do echo "X: y"; usleep 50000; done; echo) | nc hello 80 | grep "200 OK"`))
+	shows(t, s, inPod("friend", `(echo GET / HTTP/1.0; sleep 2; for i in $(seq 40); do echo "X: y"; usleep 50000; done; echo) | nc hello 80`), "200 OK")
 	after, _ := strconv.Atoi(does(t, s, queued))
 	if t.Logf("%d of some 80 packets were queued", after-before); after <= before || after > before+20 {
 		t.Error("want only the first ones")
