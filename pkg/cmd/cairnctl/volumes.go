@@ -103,6 +103,6 @@ func printVolumes(w io.Writer, all volumes) error {
 	for _, v := range all.Volumes {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.Name)
 	}
-	fmt.Fprintf(t, "\n%s of %s are free in %s.\n", mebibytes(all.FreeBytes), mebibytes(all.SizeBytes), all.Dir)
+	fmt.Fprintf(t, "\n%.1f of %.1f GiB are free in %s.\n", float64(all.FreeBytes)/(1<<30), float64(all.SizeBytes)/(1<<30), all.Dir)
 	return t.Flush()
 }
