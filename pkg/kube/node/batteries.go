@@ -2,13 +2,16 @@ package node
 
 import (
 	"context"
+	"log/slog"
 	"net/netip"
 	"time"
 
 	"github.com/miekg/dns"
 	"golang.org/x/sync/errgroup"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/kube/battery/enabled"
 	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
 	"github.com/cairn-os/cairn/pkg/kube/battery/storage"
@@ -42,17 +45,17 @@ func (n *node) runBatteries(ctx context.Context) error {
 
 // awaitNames returns when this machine's DNS knows the cluster's Services, or after 15 s. Pods would start a moment earlier otherwise, and
 // many programs end if their first query fails.
-func (n *node) awaitNames(ctx context.Context) {
+func awaitNames(ctx context.Context, log *slog.Logger, client kubernetes.Interface, s membership.Settings) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	if on, err := enabled.Get(ctx, n.client); err != nil || !on.Has(enabled.DNS) {
+	if on, err := enabled.Get(ctx, client); err != nil || !on.Has(enabled.DNS) {
 		return // a new cluster has no pods yet
 	}
-	query := new(dns.Msg).SetQuestion("kubernetes.default.svc."+n.Settings.ClusterDomain+".", dns.TypeA)
+	query := new(dns.Msg).SetQuestion("kubernetes.default.svc."+s.ClusterDomain+".", dns.TypeA)
 	if err := retry.Poll(ctx, 50*time.Millisecond, func(ctx context.Context) bool {
-		answer, err := dns.ExchangeContext(ctx, query, netip.AddrPortFrom(n.Settings.DNSIPs()[0], 53).String())
+		answer, err := dns.ExchangeContext(ctx, query, netip.AddrPortFrom(s.DNSIPs()[0], 53).String())
 		return err == nil && answer.Rcode == dns.RcodeSuccess
 	}); err != nil {
-		n.log.Warn("pods start before names resolve; see 'cairnctl logs dns'")
+		log.Warn("pods start before names resolve; see 'cairnctl logs dns'")
 	}
 }

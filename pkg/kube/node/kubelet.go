@@ -89,7 +89,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 	}
 	if serverReady(n.balancer) {
 		n.policies.Await(ctx)
-		n.awaitNames(ctx)
+		awaitNames(ctx, n.log, n.client, n.Settings)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)
 }
