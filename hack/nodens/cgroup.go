@@ -80,11 +80,10 @@ func (c cgroups) create(ctx context.Context) error {
 	if err := c.remove(ctx); err != nil {
 		return err
 	}
-	lock, err := lockParents()
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
+	return withSharedLock(c.makeDirs)
+}
+
+func (c cgroups) makeDirs() error {
 	for _, h := range c {
 		for _, dir := range []string{filepath.Dir(h.Dir), h.Dir} {
 			if err := os.Mkdir(dir, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -96,18 +95,6 @@ func (c cgroups) create(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// lockParents keeps other nodes from making or removing the groups' common parents, until the file is closed.
-func lockParents() (*os.File, error) {
-	f, err := os.Open(cgroupRoot)
-	if err != nil {
-		return nil, err
-	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX); err != nil {
-		return nil, errors.Join(fmt.Errorf("lock %s: %w", cgroupRoot, err), f.Close())
-	}
-	return f, nil
 }
 
 // prepare lets a fresh group be used: a cpuset of cgroup v1 starts empty and
@@ -179,15 +166,13 @@ func (c cgroups) mounts() []mount.Mount {
 func (c cgroups) remove(ctx context.Context) error {
 	var problems []error
 	for _, h := range c {
-		problems = append(problems, removeGroup(ctx, h.Dir))
-	}
-	lock, err := lockParents()
-	if err != nil {
-		return errors.Join(append(problems, err)...)
-	}
-	defer lock.Close()
-	for _, h := range c { // the common parent goes with the last node
-		if err := os.Remove(filepath.Dir(h.Dir)); err != nil && !errors.Is(err, fs.ErrNotExist) && !isBusy(err) {
+		if err := removeGroup(ctx, h.Dir); err != nil {
+			problems = append(problems, err)
+			continue
+		}
+		// The common parent goes with the last node.
+		err := withSharedLock(func() error { return os.Remove(filepath.Dir(h.Dir)) })
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !isBusy(err) {
 			problems = append(problems, err)
 		}
 	}

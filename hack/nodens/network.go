@@ -37,7 +37,8 @@ func hardwareAddress(node string) net.HardwareAddr {
 	return h.Sum([]byte{0x02, 0xca})
 }
 
-func withNetworkLock(f func() error) error {
+// withSharedLock runs f while no other node changes what all nodes share: the network, and the cgroups' common parent.
+func withSharedLock(f func() error) error {
 	lock, err := os.OpenFile(networkLock, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return err
@@ -51,7 +52,7 @@ func withNetworkLock(f func() error) error {
 
 // attach plugs the node's eth0 into the bridge.
 func (n *Node) attach() error {
-	return withNetworkLock(func() error {
+	return withSharedLock(func() error {
 		// What a killed program left would be faults that nobody asked for.
 		if err := removeRules(tableName(n.cfg.Name)); err != nil {
 			return err
@@ -124,7 +125,7 @@ func ensureBridge(name string, addresses []netip.Prefix) (netlink.Link, error) {
 // detach unplugs the node, and removes the bridge after the last one.
 func (n *Node) detach() error {
 	faults := n.cable.end()
-	err := withNetworkLock(func() error {
+	err := withSharedLock(func() error {
 		if err := removeRules(tableName(n.cfg.Name)); err != nil {
 			return err
 		}

@@ -53,7 +53,7 @@ func startRelay(n *Node) (_ *relay, err error) {
 	if err := offload(n.pid, false); err != nil {
 		return r, err
 	}
-	err = withNetworkLock(func() error {
+	err = withSharedLock(func() error {
 		cable, err := netlink.LinkByName(n.link)
 		if err != nil {
 			return err
@@ -94,7 +94,7 @@ func isolate(n *Node) error {
 // stop takes the relay out and plugs the cable into the bridge again.
 func (r *relay) stop() error {
 	err := r.close()
-	plug := withNetworkLock(func() error {
+	plug := withSharedLock(func() error {
 		cable, err := netlink.LinkByName(r.node.link)
 		if err != nil {
 			return err
