@@ -120,10 +120,13 @@ func (w *workload) settle(ctx context.Context, clients []*client) error {
 		return err
 	}
 	for _, c := range clients[:min(len(clients), len(w.sockets))] {
-		if _, err := c.insist(ctx, func(int) consistency.Operation { return consistency.Operation{Kind: consistency.List} }); err != nil {
+		read, err := c.insist(ctx, func(int) consistency.Operation { return consistency.Operation{Kind: consistency.List} })
+		if err != nil {
 			return err
 		}
+		revision = max(revision, read)
 	}
+	w.history.End = revision
 	for node := range w.sockets {
 		for {
 			reached, news := w.history.Reached(node, revision)

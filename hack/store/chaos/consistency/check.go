@@ -42,7 +42,7 @@ func (h *History) Check() Verdict {
 	log := merge(streams, &p)
 	v.Changes = len(log.list)
 	for _, s := range streams {
-		log.checkStream(s, &p)
+		log.checkStream(s, cmp.Or(h.End, log.last()), &p)
 	}
 	known := resolve(ops, log, &p)
 	for _, o := range ops {

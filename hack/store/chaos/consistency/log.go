@@ -106,8 +106,8 @@ func (c *changes) last() int64 {
 }
 
 // checkStream judges one watch: each revision of the log once, in order, and
-// up to the log's end if it is a standing one.
-func (c *changes) checkStream(s Stream, p *problems) {
+// up to the revision end if it is a standing one.
+func (c *changes) checkStream(s Stream, end int64, p *problems) {
 	next := slices.IndexFunc(c.list, func(x change) bool { return x.Modified >= s.From }) // in the log
 	if next < 0 {
 		next = len(c.list)
@@ -139,7 +139,7 @@ func (c *changes) checkStream(s Stream, p *problems) {
 		}
 		next, newest = c.byRev[rev]+1, rev
 	}
-	if next < len(c.list) && !s.Passing {
+	if next < len(c.list) && !s.Passing && c.list[next].Modified <= end {
 		p.add("%s ended at revision %d; left out %d later revisions, the first of them %v", s, newest, len(c.list)-next, c.list[next].Event)
 	}
 }

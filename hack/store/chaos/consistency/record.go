@@ -132,6 +132,9 @@ func (s Stream) String() string {
 // History is what all clients saw. Recording is safe for concurrent use.
 type History struct {
 	start time.Time
+	// End is the revision up to which the standing watches were waited for; 0 means all. A write whose client gave up may
+	// still commit after it, while the watches are being stopped.
+	End int64
 
 	mu      sync.Mutex
 	ops     []Operation
