@@ -9,17 +9,16 @@ usage() {
 	cat <<-'END'
 	usage: ./build.sh COMMAND [--help] [FLAGS]
 
-	  deps            install what a build needs, by apt (as root or with sudo)
-	  image [TARGET]  build the image of TARGET (amd64) into out/TARGET/
-	  release [TARGET] the same, and add it to out/TARGET/release/, which machines upgrade from
+	  deps [all]      install what a build needs, by apt (as root or with sudo)
+	  image [TARGET]  build the image of TARGET (amd64, arm64, armv7, all) into out/TARGET/
+	  release [TARGET] the same, and add it to out/release/, which machines upgrade from
 	  run             build the image and boot it; see ./build.sh run --help
-	  test [LANE]     run the tests: unit, native, vm, or all of these; chaos; sweep; conformance
+	  test [LANE]     run the tests: unit, native, vm, or all of these; --help has more lanes
 	  bench NAME      measure beside the peer: store, cluster, upgrade
 
 	Try:
 	  ./build.sh run --check     build, boot in QEMU, run a pod, fetch its page
 	  ./build.sh run --native    the same root tree in namespaces, at full speed
-	  ./build.sh test unit
 
 	Outputs that take long are kept in ${CAIRN_CACHE:-~/.cache/cairn}.
 	END
@@ -27,16 +26,18 @@ usage() {
 
 packages=(
 	autoconf automake bc bison build-essential ca-certificates cpio debian-archive-keyring dosfstools dpkg-dev
-	e2fsprogs flex git golang-go iproute2 kmod libelf-dev libfaketime liblz4-dev libseccomp-dev libsqlite3-dev
+	e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev libfaketime liblz4-dev libseccomp-dev libsqlite3-dev
 	libssl-dev libtool libuv1-dev mtools nftables ovmf pkg-config qemu-system-x86 qemu-utils seabios xz-utils zstd
 )
+case " $* " in *[\ =]arm* | *" all "* | " test "*) packages+=( # for ARM
+	bsdextrautils gcc-{aarch64-linux-gnu,arm-linux-gnueabihf} libc6-dev-{arm64,armhf}-cross qemu-{efi-aarch64,system-arm} u-boot-qemu
+) ;; esac
 
 say() { printf '==> %s\n' "$*"; }
 fail() { printf 'build.sh: %s\n' "$*" >&2; exit 1; }
 
 as_root() {
-	if [ "$(id -u)" = 0 ]; then "$@"
-	elif command -v sudo >/dev/null; then sudo "$@"
+	if [ "$(id -u)" = 0 ]; then "$@"; elif command -v sudo >/dev/null; then sudo "$@"
 	else fail "needs root or sudo to run: $*"; fi
 }
 
@@ -51,8 +52,7 @@ missing() {
 
 deps() {
 	command -v apt-get >/dev/null || fail "builds on Debian 12 or 13; here apt-get is missing"
-	local lacking
-	mapfile -t lacking < <(missing)
+	local lacking && mapfile -t lacking < <(missing)
 	if [ "${#lacking[@]}" -gt 0 ]; then
 		say "deps: install ${lacking[*]}"
 		as_root apt-get update -q

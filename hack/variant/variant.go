@@ -60,7 +60,7 @@ func Make(ctx context.Context, built *image.Output, v Variant, dir string) (*ima
 	if err != nil {
 		return nil, fmt.Errorf("variant %s: %w", v.Version, err)
 	}
-	return &image.Output{Boot: boot, Tree: tree, Root: root.Image, RootHash: root.RootHash, RootBlocks: root.Blocks, Release: info}, nil
+	return &image.Output{Target: built.Target, Boot: boot, Tree: tree, Root: root.Image, RootHash: root.RootHash, RootBlocks: root.Blocks, Release: info}, nil
 }
 
 func (v Variant) edit(tree string, info release.Info) error {
@@ -91,7 +91,7 @@ func replace(path string, data []byte) error {
 
 // boot makes the boot image from the files of the built one.
 func (v Variant) boot(ctx context.Context, built *image.Output, root *rootfs.Root, dir string) (string, error) {
-	const efi = "EFI/BOOT/BOOTX64.EFI"
+	efi := built.Target.EFI
 	files := map[string][]byte{}
 	for _, name := range []string{"vmlinuz", "initramfs.img", "slot.env", efi} {
 		data, err := disk.ReadFile(built.Disk, partition.BootA, name)
@@ -112,8 +112,8 @@ func (v Variant) boot(ctx context.Context, built *image.Output, root *rootfs.Roo
 		return "", fmt.Errorf("command line %q: not that of a slot", vars["cmdline"])
 	}
 	s := disk.Spec{
-		Recipe: disk.Recipe{BIOS: true, Cmdline: strings.Join(append(fields[2:], strings.Fields(v.Cmdline)...), " ")},
-		GRUB:   grub.Images{EFI: files[efi]}, Kernel: filepath.Join(dir, "vmlinuz"), Initramfs: filepath.Join(dir, "initramfs.img"),
+		Recipe: disk.Recipe{Cmdline: strings.Join(append(fields[2:], strings.Fields(v.Cmdline)...), " ")},
+		GRUB:   grub.Images{EFI: files[efi], EFIPath: efi}, Kernel: filepath.Join(dir, "vmlinuz"), Initramfs: filepath.Join(dir, "initramfs.img"),
 		RootImage: root.Image, RootHash: root.RootHash, RootBlocks: root.Blocks, Version: v.Version, Epoch: time.Unix(built.Release.BuildTime, 0),
 	}
 	if v.Kernel != "" {

@@ -6,7 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
@@ -43,7 +42,7 @@ func (m *Machine) openDirectory(from, channel, dir string, built int64) (upgrade
 	}
 	clock := func() (time.Time, bool) { return time.Now(), m.clock != nil && m.clock.Status().Synchronized }
 	return upgrade.OpenDirectory(source.Options{URL: from, Rate: settings.RateLimit(), Log: m.opt.Log},
-		trust.Options{Dir: dir, Built: time.Unix(built, 0), Clock: clock, Log: m.opt.Log}, runtime.GOARCH, channel)
+		trust.Options{Dir: dir, Built: time.Unix(built, 0), Clock: clock, Log: m.opt.Log}, release.Target(), channel)
 }
 
 // OpenDirectory implements upgrade.Services.

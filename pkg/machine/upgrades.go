@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"time"
 
@@ -71,7 +70,7 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 		return nil, fmt.Errorf("upgrades: %w", err)
 	}
 	u := &upgrades{Machine: m, running: upgrade.Running{
-		Info: info, Target: runtime.GOARCH, Slot: slot.Slot(st.Slot.Name), Boot: m.boot.id, Stray: st.Slot.State == status.SlotUnknown,
+		Info: info, Target: release.Target(), Slot: slot.Slot(st.Slot.Name), Boot: m.boot.id, Stray: st.Slot.State == status.SlotUnknown,
 	}}
 	if u.history, err = history.Open(upgradeDir, m.opt.Log); err != nil {
 		return nil, fmt.Errorf("upgrades: %w", err)

@@ -123,7 +123,7 @@ func (s step) run(ctx context.Context, dir string) (u updated, err error) {
 	if u.to, u.release, err = publish(ctx, image.Options{Out: dir}); err != nil {
 		return u, err
 	}
-	u.cost, err = measure(ctx, u.from, filepath.Join(dir, "amd64", "release"), filepath.Join(dir, "machine"))
+	u.cost, err = measure(ctx, u.from, filepath.Join(dir, "release"), filepath.Join(dir, "machine"))
 	return u, err
 }
 

@@ -27,7 +27,7 @@ const (
 // starts the container makes them.
 const Files = "/run/cairn/disk"
 
-// Partition numbers. images/<target>/grub.cfg names the first three.
+// Partition numbers. images/grub.cfg names the first three.
 const (
 	SystemNumber = 1
 	BootANumber  = 2

@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -28,23 +29,23 @@ const Tags = "providerless dockerless netgo osusergo urfave_cli_no_docs grpcnotr
 
 // Options say what to build and with what.
 type Options struct {
-	Repo    string // root of the source tree; empty means the working directory
-	Arch    string // Debian's name of the architecture; empty means "amd64"
+	Repo    string        // root of the source tree; empty means the working directory
+	Target  target.Target // the zero value means amd64
 	Cache   *cache.Cache
-	Archive *debian.Archive // of Arch: libraries to link against, source of dqlite
+	Archive *debian.Archive // of Target: libraries to link against, source of dqlite
 	Version string          // released version; empty means the tree's own
 	Change  Change          // in what the programs differ from the tree
 	// Folder is where the programs go, below the cache's binaries; empty means
-	// Arch. The go command leaves alone what it linked there before, so builds
+	// the target's name. The go command leaves alone what it linked there before, so builds
 	// that alternate have one each.
 	Folder string
 }
 
 func (o Options) withDefaults() Options {
 	o.Repo = cmp.Or(o.Repo, ".")
-	o.Arch = cmp.Or(o.Arch, "amd64")
+	o.Target = cmp.Or(o.Target, target.AMD64)
 	o.Version = cmp.Or(o.Version, release.Version)
-	o.Folder = cmp.Or(o.Folder, o.Arch)
+	o.Folder = cmp.Or(o.Folder, o.Target.Name)
 	return o
 }
 
@@ -96,10 +97,6 @@ type Set struct {
 // Build compiles all programs of a node.
 func Build(ctx context.Context, o Options) (_ *Set, err error) {
 	o = o.withDefaults()
-	t, err := targetOf(o.Arch)
-	if err != nil {
-		return nil, err
-	}
 	from, err := o.tree()
 	if err != nil {
 		return nil, err
@@ -108,7 +105,7 @@ func Build(ctx context.Context, o Options) (_ *Set, err error) {
 	if err != nil {
 		return nil, err
 	}
-	lib, err := libraries(ctx, o, t)
+	lib, err := libraries(ctx, o)
 	if err != nil {
 		return nil, err
 	}
@@ -116,23 +113,23 @@ func Build(ctx context.Context, o Options) (_ *Set, err error) {
 	s := &Set{Files: map[string]string{}, Kubernetes: versions[kubernetesModule], Dqlite: lib.version}
 
 	plain := build{
-		repo: o.Repo, dir: filepath.Join(from.out, "go"), env: append(t.goEnv(), "CGO_ENABLED=0"), flags: from.flags, ldflags: flags, tags: Tags,
+		repo: o.Repo, dir: filepath.Join(from.out, "go"), env: append(o.Target.GoEnv(), "CGO_ENABLED=0"), flags: from.flags, ldflags: flags, tags: Tags,
 	}
 	if err := plain.run(ctx, "compile: Go programs", goPrograms, s); err != nil {
 		return nil, err
 	}
-	if err := cgoBuild(o, t, from, lib, flags).run(ctx, "compile: programs with C libraries", cPrograms, s); err != nil {
+	if err := cgoBuild(o, from, lib, flags).run(ctx, "compile: programs with C libraries", cPrograms, s); err != nil {
 		return nil, err
 	}
 	return s, nil
 }
 
 // cgoBuild is the build of programs that link C libraries.
-func cgoBuild(o Options, t target, from tree, lib cLibraries, ldflags []string) build {
+func cgoBuild(o Options, from tree, lib cLibraries, ldflags []string) build {
 	return build{
 		repo:  o.Repo,
 		dir:   filepath.Join(from.out, "cgo"),
-		env:   append(t.goEnv(), lib.env...),
+		env:   append(o.Target.GoEnv(), lib.env...),
 		flags: from.flags,
 		// A build ID would depend on where the libraries lie.
 		ldflags: slices.Concat(ldflags, []string{"-buildid=", "-linkmode=external", "-extldflags=-static"}),

@@ -115,11 +115,11 @@ func TestRuncTwice(t *testing.T) {
 	var programs [][]byte
 	for range 2 {
 		o := Options{Repo: "../../..", Cache: c, Archive: a}.withDefaults()
-		lib, err := libraries(t.Context(), o, targets["amd64"])
+		lib, err := libraries(t.Context(), o)
 		if err != nil {
 			t.Fatal(err)
 		}
-		b := cgoBuild(o, targets["amd64"], tree{}, lib, []string{"-s", "-w"})
+		b := cgoBuild(o, tree{}, lib, []string{"-s", "-w"})
 		b.dir = t.TempDir()
 		s := &Set{Files: map[string]string{}}
 		if err := b.run(t.Context(), "compile: runc", cPrograms[1:], s); err != nil {

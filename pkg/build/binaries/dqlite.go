@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 //go:embed dqlite
@@ -38,18 +39,15 @@ type cLibraries struct {
 // build. Programs come out static, so they run on any build machine.
 func StoreEnv(ctx context.Context, o Options) ([]string, error) {
 	o = o.withDefaults()
-	t, err := targetOf(o.Arch)
-	if err != nil {
-		return nil, err
-	}
-	lib, err := libraries(ctx, o, t)
+	lib, err := libraries(ctx, o)
 	if err != nil {
 		return nil, err
 	}
 	return lib.env, nil
 }
 
-func libraries(ctx context.Context, o Options, t target) (cLibraries, error) {
+func libraries(ctx context.Context, o Options) (cLibraries, error) {
+	t := o.Target
 	root, _, err := o.Archive.Tree(ctx, sysroot...)
 	if err != nil {
 		return cLibraries{}, err
@@ -57,14 +55,17 @@ func libraries(ctx context.Context, o Options, t target) (cLibraries, error) {
 	// A compiler installed in /usr looks into /usr/lib for start files and
 	// libraries even with a sysroot, unless -B names a place before it. Parts
 	// of two C libraries in one program crash it.
-	cc := fmt.Sprintf("%s-gcc --sysroot=%s -B%s/usr/lib/%s/", t.triplet, root, root, t.triplet)
+	cc := fmt.Sprintf("%s-gcc --sysroot=%s -B%s/usr/lib/%s/", t.Triplet, root, root, t.Triplet)
+	if t != target.AMD64 { // a cross compiler also prefers its own headers
+		cc += fmt.Sprintf(" -isystem %s/usr/include/%s -isystem %s/usr/include %s", root, t.Triplet, root, t.CFlags)
+	}
 	source, version, err := o.Archive.Source(ctx, "dqlite")
 	if err != nil {
 		return cLibraries{}, err
 	}
-	compiler, err := exec.CommandContext(ctx, t.triplet+"-gcc", "-dumpfullversion").Output()
+	compiler, err := exec.CommandContext(ctx, t.Triplet+"-gcc", "-dumpfullversion").Output()
 	if err != nil {
-		return cLibraries{}, fmt.Errorf("ask %s-gcc for its version: %w", t.triplet, err)
+		return cLibraries{}, fmt.Errorf("ask %s-gcc for its version: %w", t.Triplet, err)
 	}
 	changes, err := dqlitePatches()
 	if err != nil {
@@ -74,7 +75,7 @@ func libraries(ctx context.Context, o Options, t target) (cLibraries, error) {
 	for _, p := range changes {
 		key.String(p.name, p.text)
 	}
-	key.String("5", filepath.Base(filepath.Dir(source)), filepath.Base(root), t.triplet, string(compiler))
+	key.String("5", filepath.Base(filepath.Dir(source)), filepath.Base(root), t.Triplet+t.CFlags, string(compiler))
 	dqlite, err := o.Cache.Get(ctx, key, func(ctx context.Context, dir string) error {
 		return buildDqlite(ctx, source, changes, dir, cc, t)
 	})
@@ -89,12 +90,12 @@ func libraries(ctx context.Context, o Options, t target) (cLibraries, error) {
 		// needs the same glibc at run time; the root file system has it.
 		"CGO_LDFLAGS=-static -Wl,--no-warnings -L" + filepath.Join(dqlite, "lib") + " -ldqlite -luv -lsqlite3 -llz4 -lxxhash -lm",
 		"PKG_CONFIG_SYSROOT_DIR=" + root,
-		"PKG_CONFIG_LIBDIR=" + filepath.Join(root, "usr/lib", t.triplet, "pkgconfig"),
+		"PKG_CONFIG_LIBDIR=" + filepath.Join(root, "usr/lib", t.Triplet, "pkgconfig"),
 	}}, nil
 }
 
 // buildDqlite fills dir, from the changed source, with lib/libdqlite.a and include/dqlite.h.
-func buildDqlite(ctx context.Context, source string, changes []patch, dir, cc string, t target) (err error) {
+func buildDqlite(ctx context.Context, source string, changes []patch, dir, cc string, t target.Target) (err error) {
 	step := progress.FromContext(ctx).Start("compile: dqlite")
 	defer step.Done(&err)
 	work, err := os.MkdirTemp("", "dqlite.*")
@@ -111,7 +112,7 @@ func buildDqlite(ctx context.Context, source string, changes []patch, dir, cc st
 		}
 	}
 	configure := []string{
-		"./configure", "--host=" + t.triplet, "--enable-build-raft", "--enable-static", "--disable-shared", "--disable-backtrace",
+		"./configure", "--host=" + t.Triplet, "--enable-build-raft", "--enable-static", "--disable-shared", "--disable-backtrace",
 		"CC=" + cc, "CFLAGS=-O2 -g0", "UV_CFLAGS= ", "UV_LIBS=-luv", "SQLITE_CFLAGS= ", "SQLITE_LIBS=-lsqlite3", "LZ4_CFLAGS= ", "LZ4_LIBS=-llz4",
 	}
 	for _, argv := range [][]string{{"autoreconf", "-i"}, configure, {"make", "-j2", "libdqlite.la"}} {

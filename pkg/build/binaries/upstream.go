@@ -29,10 +29,6 @@ var upstreamPrograms = []program{
 // tree, that end up in usr/bin. Of o it needs no Archive.
 func Upstream(ctx context.Context, o Options, more ...string) (*Set, error) {
 	o = o.withDefaults()
-	t, err := targetOf(o.Arch)
-	if err != nil {
-		return nil, err
-	}
 	versions, err := moduleVersions(ctx, filepath.Join(o.Repo, "go.mod"))
 	if err != nil {
 		return nil, err
@@ -43,7 +39,7 @@ func Upstream(ctx context.Context, o Options, more ...string) (*Set, error) {
 	}
 	s := &Set{Files: map[string]string{}, Kubernetes: versions[kubernetesModule]}
 	b := build{
-		repo: o.Repo, dir: filepath.Join(o.Cache.Dir(), "binaries", o.Arch, "upstream"), env: append(t.goEnv(), "CGO_ENABLED=0"),
+		repo: o.Repo, dir: filepath.Join(o.Cache.Dir(), "binaries", o.Target.Name, "upstream"), env: append(o.Target.GoEnv(), "CGO_ENABLED=0"),
 		ldflags: linkerFlags(o.Version, versions),
 		tags:    Tags + " no_zfs", // ZFS needs a module that a node has no use for
 	}

@@ -42,6 +42,7 @@ type Recipe struct {
 		Packages []string            `yaml:"packages"`
 		Files    map[string][]string `yaml:"files"`
 	} `yaml:"microcode"`
+	RaspberryPi *RaspberryPi `yaml:"raspberry_pi"` // nil for none
 }
 
 // ReadRecipe reads a disk.yaml; unknown keys are errors.
@@ -63,6 +64,8 @@ func ReadRecipe(path string) (Recipe, error) {
 type Spec struct {
 	Recipe Recipe
 	GRUB   grub.Images
+	// Firmware goes to CAIRN_SYS, and DeviceTrees into the slot. See RaspberryPi.Read.
+	Firmware, DeviceTrees Files
 
 	Kernel    string // path of vmlinuz
 	Initramfs string // path
@@ -143,6 +146,11 @@ func (s Spec) write(ctx context.Context, f *os.File, id identity) error {
 	}
 	if s.Recipe.BIOS {
 		if err := s.writeBIOS(f, parts); err != nil {
+			return err
+		}
+	}
+	if s.Recipe.RaspberryPi != nil {
+		if err := writeHybridMBR(f, find(parts, partition.System)); err != nil {
 			return err
 		}
 	}
@@ -237,8 +245,6 @@ func (s Spec) writeBIOS(f *os.File, parts []partition.Partition) error {
 	return err
 }
 
-const efiPath = "EFI/BOOT/BOOTX64.EFI"
-
 func (s Spec) systemFiles() ([]fatFile, error) {
 	first, err := slot.New(slot.A).Encode()
 	if err != nil {
@@ -259,14 +265,14 @@ func (s Spec) systemFiles() ([]fatFile, error) {
 	// 4 KiB or more at once, whatever they say of their sectors, and a power cut can
 	// take all of it: nothing that matters may be a neighbour of what is written.
 	gap := make([]byte, 64<<10)
-	return []fatFile{
-		{efiPath, s.GRUB.EFI},
+	return append(s.Firmware.sorted(), []fatFile{
+		{s.GRUB.EFIPath, s.GRUB.EFI},
 		{"seed/README.TXT", []byte(seedText)},
 		{"cairn/gap1", gap}, {StateFiles[0], first},
 		{"cairn/gap2", gap}, {StateFiles[1], second},
 		{"cairn/gap3", gap}, {bootloader.Trial, empty}, {bootloader.Watchdog, empty}, {bootloader.KernelArguments, empty},
 		{"cairn/gap4", gap},
-	}, nil
+	}...), nil
 }
 
 // StateFiles are the two copies of the slot state on CAIRN_SYS.
@@ -293,12 +299,12 @@ func (s Spec) slotFiles() ([]fatFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	files := []fatFile{{"vmlinuz", kernel}, {"initramfs.img", initramfs}, {"slot.env", env}}
+	files := append([]fatFile{{"vmlinuz", kernel}, {"initramfs.img", initramfs}, {"slot.env", env}}, s.DeviceTrees.sorted()...)
 	var sums bytes.Buffer
 	for _, f := range files {
 		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(f.data), f.path)
 	}
-	return append(files, fatFile{"sha256sums", sums.Bytes()}, fatFile{efiPath, s.GRUB.EFI}), nil
+	return append(files, fatFile{"sha256sums", sums.Bytes()}, fatFile{s.GRUB.EFIPath, s.GRUB.EFI}), nil
 }
 
 // identity is what the image's identifiers are derived from, so that the same

@@ -61,7 +61,7 @@ func spec(t *testing.T) Spec {
 		return path
 	}
 	return Spec{
-		Recipe: recipe, GRUB: grub.Images{Boot: make([]byte, 512), Core: []byte("core"), EFI: bytes.Repeat([]byte("efi"), 300_000)},
+		Recipe: recipe, GRUB: grub.Images{Boot: make([]byte, 512), Core: []byte("core"), EFI: bytes.Repeat([]byte("efi"), 300_000), EFIPath: "EFI/BOOT/BOOTX64.EFI"},
 		Kernel: write("kernel", 5<<20), Initramfs: write("initramfs", 3<<20), RootImage: write("root", 10<<20),
 		RootHash: strings.Repeat("5a", 32), RootBlocks: 2560, Version: "1.2.3", Epoch: time.Unix(1_700_000_000, 0), Tools: tools,
 	}

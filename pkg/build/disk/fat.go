@@ -4,10 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path"
-	"slices"
 
 	"github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
@@ -95,10 +93,10 @@ func locate(f *os.File, name string) (start, size int64, err error) {
 
 // Put writes files, by slash-separated path, into the FAT partition called name
 // of the image.
-func Put(image, name string, files map[string][]byte) error {
+func Put(image, name string, files Files) error {
 	return EditFAT(image, name, func(fs *fat32.FileSystem) error {
-		for _, path := range slices.Sorted(maps.Keys(files)) {
-			if err := put(fs, fatFile{path, files[path]}); err != nil {
+		for _, f := range files.sorted() {
+			if err := put(fs, f); err != nil {
 				return err
 			}
 		}

@@ -1,7 +1,7 @@
 // Package grub builds GRUB with its whole configuration inside the binary, so that no file on a disk can change or
 // break it.
 //
-// GRUB and its image maker come from Debian's packages. images/<target>/grub.cfg is the configuration; it follows the
+// GRUB and its image maker come from Debian's packages. images/grub.cfg is the configuration; it follows the
 // rules of package slot.
 package grub
 
@@ -18,22 +18,41 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
-// Packages is what Build needs in its tree.
-var Packages = []string{"grub-common", "grub-pc-bin", "grub-efi-amd64-bin"}
+// ToolPackages is what Build needs of the build machine's architecture.
+var ToolPackages = []string{"grub-common"}
 
-// Images are the selector for a PC.
-type Images struct {
-	Boot []byte // boot sector, 512 bytes
-	Core []byte // what the boot sector loads from the BIOS boot partition
-	EFI  []byte // BOOTX64.EFI
+// Packages returns what Build needs of t's architecture: GRUB's modules.
+func Packages(t target.Target) []string {
+	names := []string{t.GRUBPackage, "grub-common-"}
+	if t == target.AMD64 {
+		names = append(names, "grub-pc-bin")
+	}
+	return names
 }
 
-// modules that every image has. All that the configuration names must be
-// here: an unknown command would count as true in it.
-var modules = strings.Fields("normal memdisk tar part_gpt fat loadenv test regexp echo linux boot halt reboot " +
-	"sleep minicmd serial terminal hashsum gcry_sha256 probe all_video setpci iorw memrw")
+// Trees are unpacked packages.
+type Trees struct {
+	Tools   string // ToolPackages
+	Modules string // Packages
+}
+
+// Images are the selector of a target. Only amd64 has Boot and Core, which a BIOS starts.
+type Images struct {
+	Boot    []byte // boot sector, 512 bytes
+	Core    []byte // what the boot sector loads from the BIOS boot partition
+	EFI     []byte // what UEFI starts
+	EFIPath string // where it looks for that
+}
+
+// The modules of the images. All that the configuration names must be here: an unknown command would count as true in it.
+const (
+	modules    = "normal memdisk tar part_gpt fat loadenv test regexp echo linux boot halt reboot sleep minicmd hashsum gcry_sha256 probe memrw "
+	pcModules  = modules + "serial terminal all_video setpci iorw "
+	armModules = modules + "fdt smbios"
+)
 
 const (
 	earlyConfig = "normal (memdisk)/grub.cfg\n"
@@ -47,9 +66,8 @@ const (
 	bootDriveCheck = 0x66
 )
 
-// Build makes the images with the GRUB of tree, an unpacked closure of
-// Packages, and the configuration config.
-func Build(ctx context.Context, tree string, config []byte) (Images, error) {
+// Build makes the images of t with the configuration config.
+func Build(ctx context.Context, t target.Target, from Trees, config []byte) (Images, error) {
 	dir, err := os.MkdirTemp("", "cairn-grub-")
 	if err != nil {
 		return Images{}, fmt.Errorf("build grub: %w", err)
@@ -64,15 +82,19 @@ func Build(ctx context.Context, tree string, config []byte) (Images, error) {
 			return Images{}, fmt.Errorf("build grub: %w", err)
 		}
 	}
-	var i Images
+	i := Images{EFIPath: t.EFI}
+	if t != target.AMD64 {
+		i.EFI, err = from.mkimage(ctx, dir, t.GRUB, directory, armModules)
+		return i, err
+	}
 	sys := fmt.Sprintf("(,gpt%d)%s", partition.SystemNumber, directory)
-	if i.Core, err = mkimage(ctx, tree, dir, "i386-pc", sys, "biosdisk"); err != nil {
+	if i.Core, err = from.mkimage(ctx, dir, "i386-pc", sys, pcModules+"biosdisk"); err != nil {
 		return Images{}, err
 	}
-	if i.EFI, err = mkimage(ctx, tree, dir, "x86_64-efi", directory, "efi_gop", "efi_uga"); err != nil {
+	if i.EFI, err = from.mkimage(ctx, dir, t.GRUB, directory, pcModules+"efi_gop efi_uga"); err != nil {
 		return Images{}, err
 	}
-	if i.Boot, err = os.ReadFile(filepath.Join(tree, "usr/lib/grub/i386-pc/boot.img")); err != nil {
+	if i.Boot, err = os.ReadFile(filepath.Join(from.Modules, "usr/lib/grub/i386-pc/boot.img")); err != nil {
 		return Images{}, fmt.Errorf("build grub: %w", err)
 	}
 	parts := partition.Table(true)
@@ -129,13 +151,13 @@ func memdisk(config []byte) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-func mkimage(ctx context.Context, tree, dir, platform, prefix string, extra ...string) ([]byte, error) {
+func (from Trees) mkimage(ctx context.Context, dir, platform, prefix, modules string) ([]byte, error) {
 	out := filepath.Join(dir, platform)
 	args := []string{
-		"-d", filepath.Join(tree, "usr/lib/grub", platform), "-O", platform, "-m", filepath.Join(dir, "mem.tar"),
+		"-d", filepath.Join(from.Modules, "usr/lib/grub", platform), "-O", platform, "-m", filepath.Join(dir, "mem.tar"),
 		"-c", filepath.Join(dir, "early.cfg"), "-p", prefix, "-o", out,
 	}
-	cmd := debian.Command(ctx, tree, "usr/bin/grub-mkimage", slices.Concat(args, modules, extra)...)
+	cmd := debian.Command(ctx, from.Tools, "usr/bin/grub-mkimage", slices.Concat(args, strings.Fields(modules))...)
 	if err := run(cmd); err != nil {
 		return nil, fmt.Errorf("grub-mkimage for %s: %w", platform, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -29,9 +30,10 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/grub"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
-const target = "../../../images/amd64/"
+const recipes = "../../../images/"
 
 var tree = sync.OnceValues(func() (string, error) {
 	c, err := cache.Open("")
@@ -43,7 +45,7 @@ var tree = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, _, err := archive.Tree(ctx, append(grub.Packages, disk.ToolPackages...)...)
+	dir, _, err := archive.Tree(ctx, slices.Concat(grub.ToolPackages, disk.ToolPackages, []string{"grub-pc-bin", target.AMD64.GRUBPackage})...)
 	return dir, err
 })
 
@@ -53,11 +55,11 @@ func images(t *testing.T) grub.Images {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config, err := os.ReadFile(target + "grub.cfg")
+	config, err := os.ReadFile(recipes + "grub.cfg")
 	if err != nil {
 		t.Fatal(err)
 	}
-	i, err := grub.Build(t.Context(), dir, config)
+	i, err := grub.Build(t.Context(), target.AMD64, grub.Trees{Tools: dir, Modules: dir}, config)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +116,7 @@ func baseOf(t *testing.T, kernel, initramfs []byte) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	recipe, err := disk.ReadRecipe(target + "disk.yaml")
+	recipe, err := disk.ReadRecipe(recipes + "amd64/disk.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,10 +16,10 @@ func (o Options) baked() (map[string]string, error) {
 	for i, file := range o.Bake {
 		path, err := filepath.EvalSymlinks(file)
 		if err == nil {
-			err = checkImages(path, o.Target)
+			err = checkImages(path, o.Target.GOARCH)
 		}
 		if err != nil {
-			return nil, fmt.Errorf(`--bake %s: %w; make the file with "docker save --platform linux/%s NAME:TAG", uncompressed`, file, err, o.Target)
+			return nil, fmt.Errorf(`--bake %s: %w; make the file with "docker save --platform %s NAME:TAG", uncompressed`, file, err, o.Target.Platform)
 		}
 		files[fmt.Sprintf("usr/share/cairn/images/baked-%d.tar", i+1)] = path
 	}

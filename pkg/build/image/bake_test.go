@@ -10,6 +10,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 func TestBaked(t *testing.T) {
@@ -25,7 +27,7 @@ func TestBaked(t *testing.T) {
 		return path
 	}
 	tag := name.MustParseReference("shop/till:1")
-	if files, err := (Options{Target: "amd64", Bake: []string{save(tag, "amd64"), save(tag, "amd64")}}).baked(); err != nil || len(files) != 2 {
+	if files, err := (Options{Target: target.AMD64, Bake: []string{save(tag, "amd64"), save(tag, "amd64")}}).baked(); err != nil || len(files) != 2 {
 		t.Errorf("two files of one name: %v, %v", files, err)
 	}
 	for file, want := range map[string]string{
@@ -34,7 +36,7 @@ func TestBaked(t *testing.T) {
 		"bake.go":  "invalid tar header",
 		"none.tar": "no such file",
 	} {
-		if _, err := (Options{Target: "amd64", Bake: []string{file}}).baked(); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := (Options{Target: target.AMD64, Bake: []string{file}}).baked(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v; want %q", file, err, want)
 		}
 	}

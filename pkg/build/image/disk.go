@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -14,13 +15,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/grub"
 	"github.com/cairn-os/cairn/pkg/build/initramfs"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // keyWithCode starts the key of an entry that the named packages below pkg
 // make: their sources belong to its inputs, and the versions of what they
 // import.
 func (b *Builder) keyWithCode(name string, packages ...string) (*cache.Key, error) {
-	k := cache.NewKey(name + "-" + b.o.Target)
+	k := cache.NewKey(name + "-" + b.o.Target.Name)
 	for _, p := range packages {
 		if err := k.Tree(filepath.Join(b.o.Repo, "pkg", p)); err != nil {
 			return nil, err
@@ -33,7 +35,7 @@ func (b *Builder) keyWithCode(name string, packages ...string) (*cache.Key, erro
 // architecture in one folder of the cache, and they must not change while
 // images are made of them.
 func (b *Builder) lock(ctx context.Context) (unlock func(), err error) {
-	path := filepath.Join(b.cache.Dir(), "build-"+b.o.Target+".lock")
+	path := filepath.Join(b.cache.Dir(), "build-"+b.o.Target.Name+".lock")
 	now, cancel := context.WithCancel(ctx)
 	cancel() // tries once
 	if unlock, err = cache.Lock(now, path); !errors.Is(err, context.Canceled) {
@@ -53,11 +55,15 @@ func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 		return nil, err
 	}
 	defer unlock()
+	recipe, err := disk.ReadRecipe(b.recipe(b.o.Target.Name, "disk.yaml"))
+	if err != nil {
+		return nil, err
+	}
 	p, err := b.parts(ctx, true)
 	if err != nil {
 		return nil, err
 	}
-	ramdisk, err := b.initramfs(ctx, p)
+	ramdisk, err := b.initramfs(ctx, recipe, p)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +71,7 @@ func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 	if err != nil {
 		return nil, err
 	}
-	if out.Disk, out.Boot, err = b.disk(ctx, p, ramdisk); err != nil {
+	if out.Disk, out.Boot, err = b.disk(ctx, recipe, p, ramdisk); err != nil {
 		return nil, err
 	}
 	if compress {
@@ -94,19 +100,19 @@ func (b *Builder) Tree(ctx context.Context) (*Output, error) {
 	return b.output(p)
 }
 
-// output names what p holds, and puts a kubectl into the output directory.
-func (b *Builder) output(p *parts) (*Output, error) {
-	kubectl, err := filepath.Abs(filepath.Join(b.Dir(), "kubectl"))
-	if err != nil {
+// output names what p holds, and puts a kubectl into the output directory if the build machine can run it.
+func (b *Builder) output(p *parts) (_ *Output, err error) {
+	out := &Output{
+		Target: b.o.Target, Tree: p.root.Tree, Root: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
+		Hello: p.hello.Tar, HelloTag: p.hello.Tag, Release: p.release,
+	}
+	if err := os.MkdirAll(b.Dir(), 0o755); err != nil || b.o.Target != target.AMD64 {
+		return out, err
+	}
+	if out.KubeCtl, err = filepath.Abs(filepath.Join(b.Dir(), "kubectl")); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(b.Dir(), 0o755); err != nil {
-		return nil, err
-	}
-	return &Output{
-		Tree: p.root.Tree, Root: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
-		Hello: p.hello.Tar, HelloTag: p.hello.Tag, KubeCtl: kubectl, Release: p.release,
-	}, relink(p.programs.Files["usr/bin/cairn-kube"], kubectl)
+	return out, relink(p.programs.Files["usr/bin/cairn-kube"], out.KubeCtl)
 }
 
 // relink makes link a symbolic link to target, an existing file.
@@ -121,7 +127,7 @@ func relink(target, link string) error {
 	return os.Symlink(target, link)
 }
 
-func (b *Builder) initramfs(ctx context.Context, p *parts) (string, error) {
+func (b *Builder) initramfs(ctx context.Context, recipe disk.Recipe, p *parts) (string, error) {
 	init := p.programs.Files["usr/sbin/init"]
 	k, err := b.keyWithCode("initramfs", "build/initramfs")
 	if err != nil {
@@ -130,15 +136,12 @@ func (b *Builder) initramfs(ctx context.Context, p *parts) (string, error) {
 	if err := k.File(init); err != nil {
 		return "", err
 	}
-	recipe, err := disk.ReadRecipe(filepath.Join(b.o.Repo, "images", b.o.Target, "disk.yaml"))
-	if err != nil {
-		return "", err
+	microcode := ""
+	if names := recipe.Microcode.Packages; len(names) > 0 {
+		if microcode, p.microcode, err = b.archive.Tree(ctx, names...); err != nil {
+			return "", err
+		}
 	}
-	microcode, packages, err := b.archive.Tree(ctx, recipe.Microcode.Packages...)
-	if err != nil {
-		return "", err
-	}
-	p.microcode = packages
 	k.String(microcode, fmt.Sprint(recipe.Microcode.Files)) // the tree is named by its packages
 	dir, err := b.cache.Get(ctx, k, func(_ context.Context, dir string) error {
 		f, err := os.Create(filepath.Join(dir, "initramfs.img"))
@@ -157,45 +160,55 @@ func (b *Builder) initramfs(ctx context.Context, p *parts) (string, error) {
 	return filepath.Join(dir, "initramfs.img"), err
 }
 
+// recipe returns the path of a file below images/.
+func (b *Builder) recipe(path ...string) string {
+	return filepath.Join(b.o.Repo, "images", filepath.Join(path...))
+}
+
+// tools returns the tree of the programs that make a disk image.
+func (b *Builder) tools(ctx context.Context) (string, error) {
+	tree, _, err := b.host.Tree(ctx, slices.Concat(grub.ToolPackages, disk.ToolPackages)...)
+	return tree, err
+}
+
 // disk returns the disk image and the image of its boot partition.
-func (b *Builder) disk(ctx context.Context, p *parts, ramdisk string) (raw, boot string, err error) {
-	recipeFile := filepath.Join(b.o.Repo, "images", b.o.Target, "disk.yaml")
-	grubFile := filepath.Join(b.o.Repo, "images", b.o.Target, "grub.cfg")
-	tools, packages, err := b.archive.Tree(ctx, append(grub.Packages, disk.ToolPackages...)...)
-	if err != nil {
+func (b *Builder) disk(ctx context.Context, recipe disk.Recipe, p *parts, ramdisk string) (raw, boot string, err error) {
+	t := b.o.Target
+	var trees grub.Trees
+	if trees.Tools, err = b.tools(ctx); err != nil {
 		return "", "", err
 	}
-	k, err := b.keyWithCode("disk", "build/disk", "build/grub", "boot/bootloader", "boot/partition", "boot/slot")
-	if err != nil {
+	if trees.Modules, _, err = b.archive.Tree(ctx, grub.Packages(t)...); err != nil {
 		return "", "", err
 	}
-	k.String(b.o.Version, p.root.RootHash, fmt.Sprint(p.release.BuildTime))
-	for _, tool := range packages {
-		k.String(tool.SHA256)
+	spec := disk.Spec{
+		Recipe: recipe, Kernel: p.kernel.Image, Initramfs: ramdisk,
+		RootImage: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
+		Version: b.o.Version, Epoch: time.Unix(p.release.BuildTime, 0), Tools: trees.Tools,
 	}
-	for _, path := range []string{recipeFile, grubFile, p.kernel.Image, ramdisk} {
-		if err := k.File(path); err != nil {
+	pi := disk.PiSources{DeviceTrees: p.kernel.DeviceTrees, Config: b.recipe(t.Name, "config.txt"), UBoot: b.recipe(t.Family, "uboot.txt")}
+	if recipe.RaspberryPi != nil {
+		if pi.Packages, p.firmware, err = b.archive.Tree(ctx, recipe.RaspberryPi.Packages...); err != nil {
+			return "", "", err
+		}
+		if spec.Firmware, spec.DeviceTrees, err = recipe.RaspberryPi.Read(pi); err != nil {
 			return "", "", err
 		}
 	}
+	k, err := b.keyWithCode("disk", "build/disk", "build/grub", "build/target", "boot/bootloader", "boot/partition", "boot/slot", "../images")
+	if err != nil {
+		return "", "", err
+	}
+	// Paths in the cache are named by their inputs.
+	k.String(b.o.Version, p.root.RootHash, fmt.Sprint(p.release.BuildTime), trees.Tools, trees.Modules, pi.Packages, p.kernel.Image, ramdisk)
 	dir, err := b.cache.Get(ctx, k, func(ctx context.Context, dir string) (err error) {
 		defer progress.FromContext(ctx).Start("disk image: write").Done(&err)
-		recipe, err := disk.ReadRecipe(recipeFile)
+		config, err := os.ReadFile(b.recipe("grub.cfg"))
 		if err != nil {
 			return err
 		}
-		config, err := os.ReadFile(grubFile)
-		if err != nil {
+		if spec.GRUB, err = grub.Build(ctx, t, trees, config); err != nil {
 			return err
-		}
-		selector, err := grub.Build(ctx, tools, config)
-		if err != nil {
-			return err
-		}
-		spec := disk.Spec{
-			Recipe: recipe, GRUB: selector, Kernel: p.kernel.Image, Initramfs: ramdisk,
-			RootImage: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
-			Version: b.o.Version, Epoch: time.Unix(p.release.BuildTime, 0), Tools: tools,
 		}
 		if err := disk.BootImage(ctx, spec, filepath.Join(dir, "boot.img")); err != nil {
 			return err
@@ -224,7 +237,7 @@ func (b *Builder) compress(ctx context.Context, raw string) (string, error) {
 }
 
 func (b *Builder) zstd(ctx context.Context, in, out string) error {
-	tools, _, err := b.archive.Tree(ctx, append(grub.Packages, disk.ToolPackages...)...)
+	tools, err := b.tools(ctx)
 	if err != nil {
 		return err
 	}
@@ -247,9 +260,9 @@ func (b *Builder) LargeSectors(ctx context.Context, out *Output) error {
 
 // describe writes the summary and, of what is to be given away, the manifest.
 func (b *Builder) describe(p *parts, ramdisk string, out *Output) error {
-	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Microcode: p.microcode, Manifest: p.root.Manifest}
+	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Microcode: p.microcode, Firmware: p.firmware, Manifest: p.root.Manifest}
 	var text strings.Builder
-	fmt.Fprintf(&text, "Cairn %s for %s: Kubernetes %s, Linux %s\n", p.release.Version, b.o.Target, p.release.Kubernetes, p.release.Kernel)
+	fmt.Fprintf(&text, "Cairn %s for %s: Kubernetes %s, Linux %s\n", p.release.Version, b.o.Target.Name, p.release.Kubernetes, p.release.Kernel)
 	for _, f := range []struct {
 		name, path string
 		size       *int64

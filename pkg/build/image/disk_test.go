@@ -9,6 +9,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 func TestOneBuildAtATime(t *testing.T) {
@@ -16,7 +17,7 @@ func TestOneBuildAtATime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := &Builder{o: Options{Target: "amd64"}, cache: c}
+	b := &Builder{o: Options{Target: target.AMD64}, cache: c}
 	ctx := progress.NewContext(t.Context(), progress.New(io.Discard))
 	unlock, err := b.lock(ctx)
 	if err != nil {

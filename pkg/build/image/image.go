@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/build/binaries"
@@ -17,16 +18,17 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/kernel"
 	"github.com/cairn-os/cairn/pkg/build/oci"
 	"github.com/cairn-os/cairn/pkg/build/rootfs"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 	"github.com/cairn-os/cairn/pkg/upgrade/signing"
 )
 
 // Options say what to build.
 type Options struct {
-	Repo    string // root of the source tree; empty means the working directory
-	Target  string // folder of images/; empty means "amd64"
-	Out     string // where the outputs go; empty means "out"
-	Version string // released version; empty means the tree's own
+	Repo    string        // root of the source tree; empty means the working directory
+	Target  target.Target // the zero value means amd64
+	Out     string        // where the outputs go; empty means "out"
+	Version string        // released version; empty means the tree's own
 	// Change is in what the build differs from the source tree.
 	Change Change
 	// Keys is the folder of the keys that sign releases of this image, whose
@@ -47,29 +49,27 @@ type Change struct {
 type Builder struct {
 	o       Options
 	cache   *cache.Cache
-	archive *debian.Archive
+	archive *debian.Archive // of the target
+	host    *debian.Archive // of the build machine
 	keys    *signing.Keys
 }
 
 // New opens the cache and Debian's archive for a build.
 func New(ctx context.Context, o Options) (*Builder, error) {
-	o.Repo, o.Target, o.Out = cmp.Or(o.Repo, "."), cmp.Or(o.Target, "amd64"), cmp.Or(o.Out, "out")
+	o.Repo, o.Target, o.Out = cmp.Or(o.Repo, "."), cmp.Or(o.Target, target.AMD64), cmp.Or(o.Out, "out")
 	o.Version = cmp.Or(o.Version, release.Version)
-	if o.Target != "amd64" {
-		return nil, fmt.Errorf("target %q: only amd64 is built so far", o.Target)
-	}
-	machine, err := debian.MachineArch()
-	if err != nil {
-		return nil, err
-	}
-	if machine != o.Target {
-		return nil, fmt.Errorf("target %s is built on %s machines only so far; this one is %s", o.Target, o.Target, machine)
+	if runtime.GOARCH != "amd64" {
+		return nil, fmt.Errorf("images are built on amd64 machines; this one is %s", runtime.GOARCH)
 	}
 	c, err := cache.Open("")
 	if err != nil {
 		return nil, err
 	}
-	archive, err := debian.Open(ctx, c, o.Target)
+	host, err := debian.Open(ctx, c, target.AMD64.Debian)
+	if err != nil {
+		return nil, err
+	}
+	archive, err := debian.Open(ctx, c, o.Target.Debian)
 	if err != nil {
 		return nil, err
 	}
@@ -77,18 +77,18 @@ func New(ctx context.Context, o Options) (*Builder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Builder{o: o, cache: c, archive: archive, keys: keys}, nil
+	return &Builder{o: o, cache: c, archive: archive, host: host, keys: keys}, nil
 }
 
 // Dir is where the target's outputs go.
-func (b *Builder) Dir() string { return filepath.Join(b.o.Out, b.o.Target) }
+func (b *Builder) Dir() string { return filepath.Join(b.o.Out, b.o.Target.Name) }
 
 func (b *Builder) programs() binaries.Options {
-	o := binaries.Options{Repo: b.o.Repo, Arch: b.o.Target, Cache: b.cache, Archive: b.archive, Version: b.o.Version, Change: b.o.Change.Programs}
+	o := binaries.Options{Repo: b.o.Repo, Target: b.o.Target, Cache: b.cache, Archive: b.archive, Version: b.o.Version, Change: b.o.Change.Programs}
 	if c := b.o.Change; c != (Change{}) {
 		k := cache.NewKey("change")
 		k.String(c.Programs.Kubernetes, c.Programs.File, c.Programs.Text, c.Kernel)
-		o.Folder = b.o.Target + "-changed-" + k.Sum()[:12]
+		o.Folder = b.o.Target.Name + "-changed-" + k.Sum()[:12]
 	}
 	return o
 }
@@ -107,6 +107,7 @@ type parts struct {
 	release   release.Info
 	hello     oci.Image        // the demonstration's
 	microcode []debian.Package // in the initramfs
+	firmware  []debian.Package // the Raspberry Pi's, on CAIRN_SYS
 }
 
 // parts builds the programs and the root's tree, and what a machine boots from as well if boots is true: the kernel and
@@ -122,8 +123,8 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 	}
 	p := &parts{}
 	if boots {
-		p.kernel, err = kernel.Build(ctx, b.archive, b.cache, kernel.Target{
-			Arch: b.o.Target, Fragments: filepath.Join(b.o.Repo, "kernel-config"), Source: b.o.Change.Kernel,
+		p.kernel, err = kernel.Build(ctx, b.host, b.cache, kernel.Options{
+			Target: b.o.Target, Fragments: filepath.Join(b.o.Repo, "kernel-config"), Source: b.o.Change.Kernel,
 		})
 		if err != nil {
 			return nil, err
@@ -133,7 +134,7 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 		return nil, err
 	}
 	images := func(name string) (oci.Image, error) {
-		return oci.Build(ctx, oci.Options{Repo: b.o.Repo, Name: name, Cache: b.cache, Archive: b.archive})
+		return oci.Build(ctx, oci.Options{Repo: b.o.Repo, Name: name, Target: b.o.Target, Cache: b.cache, Archive: b.archive})
 	}
 	pause, err := images("pause")
 	if err != nil {
@@ -168,7 +169,8 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 type manifest struct {
 	release.Info
 	KernelSource debian.Package   `json:"kernel_source"`
-	Microcode    []debian.Package `json:"microcode"`
+	Microcode    []debian.Package `json:"microcode,omitempty"`
+	Firmware     []debian.Package `json:"firmware,omitempty"`
 	Sizes        sizes            `json:"sizes"`
 	rootfs.Manifest
 }

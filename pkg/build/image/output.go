@@ -6,12 +6,15 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
 // Output names the files of a finished build. Those outside of the output
 // directory lie in the cache: nobody may change them.
 type Output struct {
+	Target target.Target `json:"target"`
+
 	Disk       string `json:"disk"`            // the whole disk, raw and sparse
 	Compressed string `json:"compressed_disk"` // the same as disk.img.zst; empty unless asked for
 	Tree       string `json:"tree"`            // the unpacked root file system
@@ -21,7 +24,7 @@ type Output struct {
 	Boot       string `json:"boot"`            // the image of a slot's boot partition
 	Hello      string `json:"hello"`           // the demonstration's container image, a tar file
 	HelloTag   string `json:"hello_tag"`       // its name
-	KubeCtl    string `json:"kubectl"`         // a kubectl that runs on the build machine
+	KubeCtl    string `json:"kubectl"`         // a kubectl that runs on the build machine; empty for ARM
 	// Release is what was built.
 	Release release.Info `json:"release"`
 	// Summary tells a person what was built, how large it is and where.

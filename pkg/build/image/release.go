@@ -43,15 +43,14 @@ type ReleaseOptions struct {
 	Bases   []string // earlier release directories, for deltas
 }
 
-// Release builds the image and adds it to the release directory,
-// out/<target>/release.
+// Release builds the image and adds it to the release directory, out/release, which all targets share.
 func (b *Builder) Release(ctx context.Context, o ReleaseOptions) (*releasedir.Report, error) {
 	built, err := b.Image(ctx, false)
 	if err != nil {
 		return nil, err
 	}
 	return releasedir.Write(ctx, releasedir.Options{
-		Dir: filepath.Join(b.Dir(), "release"), Target: b.o.Target, Info: built.Release, From: o.From,
+		Dir: filepath.Join(b.o.Out, "release"), Target: b.o.Target.Name, Info: built.Release, From: o.From,
 		Boot: built.Boot, Root: built.Root, RootHash: built.RootHash, RootBlocks: built.RootBlocks,
 		Channel: o.Channel, Floor: o.Floor, Bases: o.Bases, Keys: b.keys, Now: time.Now(),
 	})

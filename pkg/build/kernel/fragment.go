@@ -7,11 +7,9 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-)
 
-// architectures are the names of fragments that only one target takes; every
-// other fragment goes into every kernel.
-var architectures = []string{"amd64", "arm64", "armv7"}
+	"github.com/cairn-os/cairn/pkg/build/target"
+)
 
 // Option is one line of a fragment: CONFIG_NAME=value # reason.
 type Option struct {
@@ -21,13 +19,10 @@ type Option struct {
 	Pos    string // file:line
 }
 
-// Fragments reads the options of every fragment in dir that a kernel for arch
-// takes, in the order of file names. A line without a reason, an option named
-// twice and anything else that is neither a comment nor an option is an error.
-func Fragments(dir, arch string) ([]Option, error) {
-	if !slices.Contains(architectures, arch) {
-		return nil, fmt.Errorf("kernel fragments: unknown architecture %q", arch)
-	}
+// Fragments reads the options in dir that a kernel for t takes. A fragment with the name of a target or of a family is
+// only for these, and its lines override those of the shared fragments. A line without a reason, any other option that
+// is named twice, and a line that is neither a comment nor an option are errors.
+func Fragments(dir string, t target.Target) ([]Option, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.config"))
 	if err != nil {
 		return nil, err
@@ -35,12 +30,15 @@ func Fragments(dir, arch string) ([]Option, error) {
 	if len(paths) == 0 {
 		return nil, fmt.Errorf("kernel fragments: no *.config in %s", dir)
 	}
-	var all []Option
+	var own, shared []Option
 	var problems []error
-	seen := map[string]string{}
 	for _, path := range paths {
 		name := strings.TrimSuffix(filepath.Base(path), ".config")
-		if name != arch && slices.Contains(architectures, name) {
+		isFor := func(t target.Target) bool { return name == t.Name || name == t.Family }
+		list := &shared
+		if isFor(t) {
+			list = &own
+		} else if slices.ContainsFunc(target.All, isFor) {
 			continue
 		}
 		data, err := os.ReadFile(path)
@@ -48,19 +46,19 @@ func Fragments(dir, arch string) ([]Option, error) {
 			return nil, err
 		}
 		options, err := parseFragment(filepath.Base(path), string(data))
-		if err != nil {
-			problems = append(problems, err)
-		}
+		problems = append(problems, err)
 		for _, o := range options {
-			if first, ok := seen[o.Name]; ok {
-				problems = append(problems, fmt.Errorf("%s: %s is already at %s", o.Pos, o.Name, first))
+			if i := slices.IndexFunc(*list, o.sameName); i >= 0 {
+				problems = append(problems, fmt.Errorf("%s: %s is already at %s", o.Pos, o.Name, (*list)[i].Pos))
 			}
-			seen[o.Name] = o.Pos
+			*list = append(*list, o)
 		}
-		all = append(all, options...)
 	}
-	return all, errors.Join(problems...)
+	shared = slices.DeleteFunc(shared, func(o Option) bool { return slices.ContainsFunc(own, o.sameName) })
+	return append(own, shared...), errors.Join(problems...)
 }
+
+func (o Option) sameName(other Option) bool { return o.Name == other.Name }
 
 // parseFragment reads one fragment; its errors name every bad line.
 func parseFragment(file, text string) ([]Option, error) {

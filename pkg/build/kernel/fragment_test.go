@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 const fragmentsDir = "../../../kernel-config"
@@ -56,38 +57,37 @@ func TestFragments(t *testing.T) {
 		"common.config": "CONFIG_A=y # one\n",
 		"amd64.config":  "CONFIG_X86=y # PC\n",
 		"arm64.config":  "CONFIG_ARM=y # board\n",
+		"arm.config":    "CONFIG_A=n # not here\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	options, err := Fragments(dir, "amd64")
+	options, err := Fragments(dir, target.AMD64)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got, want := merged(options), "CONFIG_X86=y\nCONFIG_A=y\n"; got != want {
 		t.Errorf("fragments for amd64:\n%swant\n%s", got, want)
 	}
+	if options, err := Fragments(dir, target.ARM64); err != nil || merged(options) != "CONFIG_A=n\nCONFIG_ARM=y\n" {
+		t.Errorf("fragments for arm64, whose family overrides a line: %v\n%s", err, merged(options))
+	}
 	if err := os.WriteFile(filepath.Join(dir, "other.config"), []byte("CONFIG_A=n # two\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Fragments(dir, "amd64"); err == nil || !strings.Contains(err.Error(), "other.config:1: CONFIG_A is already at common.config:1") {
+	if _, err := Fragments(dir, target.AMD64); err == nil || !strings.Contains(err.Error(), "other.config:1: CONFIG_A is already at common.config:1") {
 		t.Errorf("an option named twice: %v", err)
-	}
-	if _, err := Fragments(dir, "riscv64"); err == nil {
-		t.Error("an unknown architecture is accepted")
 	}
 }
 
 // TestRealFragments holds the project's own fragments to the format: every
 // option once and with its reason.
 func TestRealFragments(t *testing.T) {
-	options, err := Fragments(fragmentsDir, "amd64")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if len(options) < 400 {
-		t.Errorf("only %d options; is %s complete?", len(options), fragmentsDir)
+	for _, target := range target.All {
+		if options, err := Fragments(fragmentsDir, target); err != nil || len(options) < 400 {
+			t.Errorf("%s has %d options: %v", target.Name, len(options), err)
+		}
 	}
 }
 
@@ -116,7 +116,7 @@ func TestLost(t *testing.T) {
 // TestBuiltKernelKeptFragments looks at the kernel that the cache holds for
 // today's fragments.
 func TestBuiltKernelKeptFragments(t *testing.T) {
-	options, err := Fragments(fragmentsDir, "amd64")
+	options, err := Fragments(fragmentsDir, target.AMD64)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 const (
@@ -27,9 +28,9 @@ const (
 	recipe = "1"
 )
 
-// Target says which kernel to build.
-type Target struct {
-	Arch      string // Debian's name; amd64 for now
+// Options say which kernel to build.
+type Options struct {
+	Target    target.Target
 	Fragments string // the directory of fragments: kernel-config
 	Source    string // one of Versions; empty means the newest
 }
@@ -41,42 +42,25 @@ func Versions(ctx context.Context, archive *debian.Archive) ([]string, error) {
 
 // Kernel is a built kernel; its files must not be changed.
 type Kernel struct {
-	Image      string // the compressed image that boot loaders start
-	ModulesDir string // what /usr/lib/modules/<Version> holds, with depmod's indexes
-	Version    string // as uname -r says it
-	Config     string // its .config
-	Source     debian.Package
+	Image       string // the compressed image that boot loaders start
+	ModulesDir  string // what /usr/lib/modules/<Version> holds, with depmod's indexes
+	DeviceTrees string // a folder with those of the boards; amd64 has none
+	Version     string // as uname -r says it
+	Config      string // its .config
+	Source      debian.Package
 }
 
-// platform is what the kernel's makefiles need to know of a target.
-type platform struct {
-	arch  string // ARCH
-	image string // below the source tree
-}
-
-func platformOf(arch string) (platform, error) {
-	if arch != "amd64" {
-		return platform{}, fmt.Errorf("no kernel for %s yet", arch)
-	}
-	return platform{arch: "x86_64", image: "arch/x86/boot/bzImage"}, nil
-}
-
-// Build returns the kernel for t, from the cache when its source, fragments
-// and tools are as they were.
-func Build(ctx context.Context, archive *debian.Archive, c *cache.Cache, t Target) (Kernel, error) {
-	p, err := platformOf(t.Arch)
-	if err != nil {
-		return Kernel{}, fmt.Errorf("build kernel: %w", err)
-	}
-	options, err := Fragments(t.Fragments, t.Arch)
+// Build returns the kernel, from the cache when its source, fragments and tools are as they were.
+func Build(ctx context.Context, archive *debian.Archive, c *cache.Cache, o Options) (Kernel, error) {
+	options, err := Fragments(o.Fragments, o.Target)
 	if err != nil {
 		return Kernel{}, fmt.Errorf("build kernel: %w", err)
 	}
 	// The source package depends on binutils and xz for people who build by
 	// hand; here the build machine's own serve.
 	wanted := sourcePackage
-	if t.Source != "" {
-		wanted += "=" + t.Source
+	if o.Source != "" {
+		wanted += "=" + o.Source
 	}
 	tree, pkgs, err := archive.Tree(ctx, wanted, "binutils-", "xz-utils-")
 	if err != nil {
@@ -86,15 +70,15 @@ func Build(ctx context.Context, archive *debian.Archive, c *cache.Cache, t Targe
 	if err != nil {
 		return Kernel{}, fmt.Errorf("build kernel: %w", err)
 	}
-	tools, err := toolVersions(ctx)
+	tools, err := toolVersions(ctx, o.Target)
 	if err != nil {
 		return Kernel{}, fmt.Errorf("build kernel: %w", err)
 	}
 	key := cache.NewKey("kernel")
-	key.String(recipe, t.Arch, source.SHA256, merged(options))
+	key.String(recipe, o.Target.Name, source.SHA256, merged(options))
 	key.String(tools...)
 	dir, err := c.Get(ctx, key, func(ctx context.Context, dir string) error {
-		b := builder{platform: p, options: options, out: dir, src: filepath.Join(dir, "src")}
+		b := builder{target: o.Target, options: options, out: dir, src: filepath.Join(dir, "src")}
 		return b.build(ctx, filepath.Join(tree, "usr/src", sourcePackage+".tar.xz"))
 	})
 	if err != nil {
@@ -113,9 +97,9 @@ func findSource(pkgs []debian.Package) (debian.Package, error) {
 }
 
 // toolVersions names the programs of the build machine that shape the output.
-func toolVersions(ctx context.Context) ([]string, error) {
+func toolVersions(ctx context.Context, t target.Target) ([]string, error) {
 	var versions []string
-	for _, tool := range []string{"gcc", "ld", "zstd", "depmod"} {
+	for _, tool := range []string{t.CrossPrefix() + "gcc", t.CrossPrefix() + "ld", "zstd", "depmod"} {
 		out, err := exec.CommandContext(ctx, tool, "--version").Output()
 		if err != nil {
 			return nil, fmt.Errorf("ask for the version of %s: %w", tool, err)
@@ -136,17 +120,18 @@ func open(dir string, source debian.Package) (Kernel, error) {
 		return Kernel{}, fmt.Errorf("kernel in %s has %d module directories; want 1", dir, len(found))
 	}
 	return Kernel{
-		Image:      filepath.Join(dir, "vmlinuz"),
-		ModulesDir: found[0],
-		Version:    filepath.Base(found[0]),
-		Config:     filepath.Join(dir, "config"),
-		Source:     source,
+		Image:       filepath.Join(dir, "vmlinuz"),
+		ModulesDir:  found[0],
+		DeviceTrees: filepath.Join(dir, "dtbs"),
+		Version:     filepath.Base(found[0]),
+		Config:      filepath.Join(dir, "config"),
+		Source:      source,
 	}, nil
 }
 
 // builder is one build of a kernel into the directory out.
 type builder struct {
-	platform
+	target  target.Target
 	options []Option
 	out     string
 	src     string
@@ -222,7 +207,7 @@ func (b *builder) compile(ctx context.Context) (err error) {
 			objects++
 			step.Update(fmt.Sprintf("%d objects, %s", objects, fields[len(fields)-1]))
 		}
-	}, fmt.Sprintf("-j%d", runtime.NumCPU()), filepath.Base(b.image), "modules")
+	}, fmt.Sprintf("-j%d", runtime.NumCPU()), filepath.Base(b.target.KernelImage), "modules")
 }
 
 func (b *builder) install(ctx context.Context) (err error) {
@@ -231,6 +216,11 @@ func (b *builder) install(ctx context.Context) (err error) {
 	err = b.make(ctx, nil, "INSTALL_MOD_PATH="+b.out, "INSTALL_MOD_STRIP=1", "modules_install")
 	if err != nil {
 		return err
+	}
+	if b.target != target.AMD64 {
+		if err := b.make(ctx, nil, "INSTALL_DTBS_PATH="+filepath.Join(b.out, "dtbs"), "dtbs", "dtbs_install"); err != nil {
+			return err
+		}
 	}
 	links, err := filepath.Glob(filepath.Join(b.out, "lib/modules/*/build"))
 	if err != nil {
@@ -241,17 +231,18 @@ func (b *builder) install(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	return os.Rename(filepath.Join(b.src, b.image), filepath.Join(b.out, "vmlinuz"))
+	return os.Rename(filepath.Join(b.src, b.target.KernelImage), filepath.Join(b.out, "vmlinuz"))
 }
 
 // make runs the kernel's makefiles with an environment in which nothing
 // depends on the machine, the user or the time. Each line of output goes to
 // onLine, which may be nil.
 func (b *builder) make(ctx context.Context, onLine func(string), args ...string) error {
-	cmd := exec.CommandContext(ctx, "make", append([]string{"-C", b.src, "--no-print-directory", "ARCH=" + b.arch}, args...)...)
+	cmd := exec.CommandContext(ctx, "make", append([]string{"-C", b.src, "--no-print-directory", "ARCH=" + b.target.Kernel}, args...)...)
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH") + ":/usr/sbin:/sbin", // depmod
 		"HOME=/nonexistent",
+		"CROSS_COMPILE=" + b.target.CrossPrefix(),
 		"LC_ALL=C",
 		"KBUILD_BUILD_TIMESTAMP=" + b.built.Format(time.UnixDate),
 		"KBUILD_BUILD_VERSION=1",

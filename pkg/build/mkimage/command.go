@@ -1,11 +1,15 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 const bakeUsage = `file of "docker save" whose container images machines have without a registry; may come several times`
@@ -21,31 +25,53 @@ func command() *cobra.Command {
 	return root
 }
 
+// forTargets calls build for the target that args names: amd64 if none, or all.
+func forTargets(ctx context.Context, args []string, o image.Options, build func(*image.Builder) error) error {
+	targets := target.All
+	if name := strings.Join(args, ""); name != "all" {
+		t, err := target.Named(name)
+		if err != nil {
+			return fmt.Errorf("%w, or all", err)
+		}
+		targets = []target.Target{t}
+	} else if len(o.Bake) > 0 {
+		return errors.New("--bake takes images of one architecture: build each target by itself")
+	}
+	for _, o.Target = range targets {
+		b, err := image.New(ctx, o)
+		if err != nil {
+			return err
+		}
+		if err := build(b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func imageCommand() *cobra.Command {
 	var o image.Options
 	var largeSectors bool
 	cmd := &cobra.Command{
-		Use:     "image [TARGET]",
+		Use:     "image [amd64|arm64|armv7|all]",
 		Short:   "Build the image of a target into out/TARGET/",
-		Example: "  ./build.sh image\n  ./build.sh image amd64 --out /tmp/out\n  ./build.sh image --bake traefik.tar",
+		Example: "  ./build.sh image\n  ./build.sh image arm64 --out /tmp/out\n  ./build.sh image --bake traefik.tar",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				o.Target = args[0]
+			if largeSectors && len(args) > 0 && args[0] != target.AMD64.Name {
+				return errors.New("--4k is for the target amd64 only")
 			}
-			b, err := image.New(cmd.Context(), o)
-			if err != nil {
-				return err
-			}
-			out, err := b.Image(cmd.Context(), true)
-			if err == nil && largeSectors {
-				err = b.LargeSectors(cmd.Context(), out)
-			}
-			if err != nil {
-				return err
-			}
-			fmt.Fprint(cmd.OutOrStdout(), out.Summary)
-			return nil
+			return forTargets(cmd.Context(), args, o, func(b *image.Builder) error {
+				out, err := b.Image(cmd.Context(), true)
+				if err == nil && largeSectors {
+					err = b.LargeSectors(cmd.Context(), out)
+				}
+				if err != nil {
+					return err
+				}
+				fmt.Fprint(cmd.OutOrStdout(), out.Summary)
+				return nil
+			})
 		},
 	}
 	cmd.Flags().BoolVar(&largeSectors, "4k", false, "also write disk-4k.img.zst, for disks that have only sectors of 4096 bytes")

@@ -12,31 +12,26 @@ func releaseCommand() *cobra.Command {
 	var o image.Options
 	var r image.ReleaseOptions
 	cmd := &cobra.Command{
-		Use:   "release [TARGET]",
-		Short: "Build the image of a target and add it to its release directory",
-		Long: "Build the image of a target and add it to its release directory, out/TARGET/release: what machines upgrade from, on\n" +
-			"any web server or USB stick. The directory is signed; it may hold several versions.\n\n" +
+		Use:   "release [amd64|arm64|armv7|all]",
+		Short: "Build the image of a target and add it to the release directory",
+		Long: "Build the image of a target and add it to the release directory, out/release: what machines upgrade from, on\n" +
+			"any web server or USB stick. The directory is signed; it may hold several versions and targets.\n\n" +
 			"Deltas are made against the newest other version in the directory, and in each that --base names. A version that\n" +
 			"is there already is replaced only if it is a pre-release, such as 1.2.0-rc.1.\n\n" +
 			"Without --keys your development keys sign, which are made at first use and trusted by images that you build without\n" +
 			"--keys. For others see cairnctl release keys --help; build all images with them.",
-		Example: "  ./build.sh release\n  ./build.sh release --version 1.2.0 --keys keys --base /srv/cairn/1.1.0\n" +
+		Example: "  ./build.sh release\n  ./build.sh release all --version 1.2.0 --keys keys --base /srv/cairn/1.1.0\n" +
 			"  ./build.sh release --version 1.3.0 --keys keys --channel stable --floor 1.2.0 --from 1.1.0",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				o.Target = args[0]
-			}
-			b, err := image.New(cmd.Context(), o)
-			if err != nil {
+			return forTargets(cmd.Context(), args, o, func(b *image.Builder) error {
+				report, err := b.Release(cmd.Context(), r)
+				if err != nil {
+					return err
+				}
+				_, err = fmt.Fprint(cmd.OutOrStdout(), report)
 				return err
-			}
-			report, err := b.Release(cmd.Context(), r)
-			if err != nil {
-				return err
-			}
-			_, err = fmt.Fprint(cmd.OutOrStdout(), report)
-			return err
+			})
 		},
 	}
 	f := cmd.Flags()

@@ -24,12 +24,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // Options say which image is built, and from what.
 type Options struct {
 	Repo    string // root of the source tree
 	Name    string // folder of images/ with the recipe
+	Target  target.Target
 	Cache   *cache.Cache
 	Archive *debian.Archive // of the target's architecture
 }
@@ -65,14 +67,14 @@ func Build(ctx context.Context, o Options) (_ Image, err error) {
 	if err := key.Tree(filepath.Join(o.Repo, "pkg/build/oci")); err != nil {
 		return Image{}, err
 	}
-	key.String(o.Archive.Arch(), r.Tag, r.User)
+	key.String(o.Target.Name, r.Tag, r.User)
 	key.String(r.Entrypoint...)
 	for _, f := range files {
 		key.String(f.path, string(f.data), fmt.Sprint(f.mode))
 	}
 	const file = "image.tar"
 	out, err := o.Cache.Get(ctx, key, func(_ context.Context, dir string) error {
-		img, err := assemble(r, o.Archive.Arch(), files)
+		img, err := assemble(r, o.Target, files)
 		if err != nil {
 			return err
 		}
@@ -119,19 +121,8 @@ func (o Options) contents(ctx context.Context, dir string, r *Recipe) ([]content
 	return all, nil
 }
 
-// compilers are Debian's C compilers by architecture.
-func compilers() map[string]string {
-	return map[string]string{
-		"amd64": "x86_64-linux-gnu-gcc", "arm64": "aarch64-linux-gnu-gcc", "armhf": "arm-linux-gnueabihf-gcc",
-	}
-}
-
 // compile makes a static program of a C file.
 func (o Options) compile(ctx context.Context, s Source) ([]byte, error) {
-	cc, ok := compilers()[o.Archive.Arch()]
-	if !ok {
-		return nil, fmt.Errorf("compile %s: no compiler known for %s", s.File, o.Archive.Arch())
-	}
 	list := exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", s.Module)
 	list.Dir = o.Repo
 	out, err := list.Output()
@@ -145,7 +136,8 @@ func (o Options) compile(ctx context.Context, s Source) ([]byte, error) {
 	defer os.RemoveAll(temp)
 	source := filepath.Join(strings.TrimSpace(string(out)), filepath.FromSlash(s.File))
 	program := filepath.Join(temp, "program")
-	cmd := exec.CommandContext(ctx, cc, "-Os", "-static", "-s", "-Wl,--build-id=none", "-D"+s.Define, "-o", program, source)
+	cmd := exec.CommandContext(ctx, o.Target.Triplet+"-gcc", "-Os", "-static", "-s", "-Wl,--build-id=none", "-D"+s.Define, "-o", program, source)
+	cmd.Args = append(cmd.Args, strings.Fields(o.Target.CFlags)...)
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("compile %s: %w: %s", s.File, err, bytes.TrimSpace(text))
 	}
@@ -153,7 +145,7 @@ func (o Options) compile(ctx context.Context, s Source) ([]byte, error) {
 }
 
 // assemble makes an image of one layer. Times are left at the epoch.
-func assemble(r *Recipe, arch string, files []content) (v1.Image, error) {
+func assemble(r *Recipe, t target.Target, files []content) (v1.Image, error) {
 	data, err := layer(files)
 	if err != nil {
 		return nil, err
@@ -171,9 +163,9 @@ func assemble(r *Recipe, arch string, files []content) (v1.Image, error) {
 		return nil, err
 	}
 	cfg = cfg.DeepCopy()
-	cfg.OS, cfg.Architecture = "linux", arch
-	if arch == "armhf" {
-		cfg.Architecture, cfg.Variant = "arm", "v7"
+	cfg.OS, cfg.Architecture = "linux", t.GOARCH
+	if t.GOARM != "" {
+		cfg.Variant = "v" + t.GOARM
 	}
 	cfg.Config = v1.Config{Entrypoint: r.Entrypoint, User: r.User, WorkingDir: "/", Env: []string{"PATH=/bin:/usr/bin:/sbin:/usr/sbin"}}
 	return mutate.ConfigFile(img, cfg)

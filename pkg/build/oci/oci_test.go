@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
+
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 func TestRecipes(t *testing.T) {
@@ -52,7 +54,7 @@ func TestAssemble(t *testing.T) {
 	files := []content{{"bin/x", []byte("program"), 0o755}, {"www/a/index.html", []byte("page"), 0o644}}
 	write := func(path string) []byte {
 		t.Helper()
-		img, err := assemble(r, "armhf", files)
+		img, err := assemble(r, target.ARMv7, files)
 		if err != nil {
 			t.Fatal(err)
 		}

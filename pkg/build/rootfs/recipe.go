@@ -2,17 +2,22 @@ package rootfs
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path"
+	"path/filepath"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
-// Recipe is images/<target>/root.yaml: what a root file system holds beside
+// Recipe is images/root.yaml: what a root file system holds beside
 // our own programs and overlay/.
 type Recipe struct {
 	// Packages are Debian's; what they depend on comes along, save Without.
@@ -29,26 +34,45 @@ type Recipe struct {
 	Modes map[string]uint32 `yaml:"modes"`
 }
 
-// LoadRecipe reads a recipe. An unknown key, a second document and a path that
-// is not relative to the root are errors.
-func LoadRecipe(file string) (*Recipe, error) {
+// recipeFiles returns the recipe of all targets, and what t or its family adds.
+func recipeFiles(repo string, t target.Target) []string {
+	return []string{filepath.Join(repo, "images/root.yaml"), filepath.Join(repo, "images", cmp.Or(t.Family, t.Name), "root.yaml")}
+}
+
+// LoadRecipe reads a recipe from files, each of which adds to those before. An unknown key, a second document and a
+// path that is not relative to the root are errors.
+func LoadRecipe(files ...string) (*Recipe, error) {
+	r := &Recipe{Links: map[string]string{}, Modes: map[string]uint32{}}
+	for _, file := range files {
+		if err := r.add(file); err != nil {
+			return nil, fmt.Errorf("load recipe %s: %w", file, err)
+		}
+	}
+	return r, nil
+}
+
+func (r *Recipe) add(file string) error {
 	data, err := os.ReadFile(file)
 	if err != nil {
-		return nil, fmt.Errorf("load recipe: %w", err)
+		return err
 	}
-	var r Recipe
+	var more Recipe
 	d := yaml.NewDecoder(bytes.NewReader(data))
 	d.KnownFields(true)
-	if err := d.Decode(&r); err != nil {
-		return nil, fmt.Errorf("load recipe %s: %w", file, err)
+	if err := d.Decode(&more); err != nil {
+		return err
 	}
 	if err := d.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("load recipe %s: more than one document", file)
+		return errors.New("more than one document")
 	}
-	if err := r.validate(); err != nil {
-		return nil, fmt.Errorf("load recipe %s: %w", file, err)
-	}
-	return &r, nil
+	r.Packages = append(r.Packages, more.Packages...)
+	r.Without = append(r.Without, more.Without...)
+	r.Remove = append(r.Remove, more.Remove...)
+	r.AppletsWithout = append(r.AppletsWithout, more.AppletsWithout...)
+	r.Directories = append(r.Directories, more.Directories...)
+	maps.Copy(r.Links, more.Links)
+	maps.Copy(r.Modes, more.Modes)
+	return r.validate()
 }
 
 func (r *Recipe) validate() error {

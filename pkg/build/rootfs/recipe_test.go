@@ -5,15 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 func TestRecipes(t *testing.T) {
-	files, err := filepath.Glob("../../../images/*/root.yaml")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found %v, %v; want the recipes", files, err)
-	}
-	for _, file := range files {
-		if _, err := LoadRecipe(file); err != nil {
+	for _, target := range target.All {
+		if _, err := LoadRecipe(recipeFiles("../../..", target)...); err != nil {
 			t.Error(err)
 		}
 	}

@@ -17,13 +17,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
 // Options say what goes into a root file system.
 type Options struct {
-	Repo     string // root of the source tree; empty means the working directory
-	Target   string // folder of images/ with the recipe; empty means "amd64"
+	Repo     string        // root of the source tree; empty means the working directory
+	Target   target.Target // the zero value means amd64
 	Cache    *cache.Cache
 	Archive  *debian.Archive // of the target's architecture
 	Programs *binaries.Set
@@ -52,17 +53,16 @@ type Root struct {
 
 // Build makes the root file system of a target.
 func Build(ctx context.Context, o Options) (*Root, error) {
-	o.Repo, o.Target = cmp.Or(o.Repo, "."), cmp.Or(o.Target, "amd64")
+	o.Repo, o.Target = cmp.Or(o.Repo, "."), cmp.Or(o.Target, target.AMD64)
 	r, err := build(ctx, o)
 	if err != nil {
-		return nil, fmt.Errorf("root file system of %s: %w", o.Target, err)
+		return nil, fmt.Errorf("root file system of %s: %w", o.Target.Name, err)
 	}
 	return r, nil
 }
 
 func build(ctx context.Context, o Options) (*Root, error) {
-	recipeFile := filepath.Join(o.Repo, "images", o.Target, "root.yaml")
-	recipe, err := LoadRecipe(recipeFile)
+	recipe, err := LoadRecipe(recipeFiles(o.Repo, o.Target)...)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func build(ctx context.Context, o Options) (*Root, error) {
 		return nil, err
 	}
 	a := assembly{Options: o, recipe: recipe, packages: pkgs, tools: tools}
-	key := cache.NewKey("root-tree-" + o.Target)
+	key := cache.NewKey("root-tree-" + o.Target.Name)
 	// What is done with the inputs is one of them: by this package, by those
 	// that it imports, and by Debian's unpacking.
 	for _, code := range []string{"pkg/build/rootfs", "pkg/build/debian/unpack.go", "go.mod"} {
@@ -83,7 +83,7 @@ func build(ctx context.Context, o Options) (*Root, error) {
 			return nil, err
 		}
 	}
-	if err := a.addInputs(key, recipeFile); err != nil {
+	if err := a.addInputs(key); err != nil {
 		return nil, err
 	}
 	treeDir, err := o.Cache.Get(ctx, key, a.build)
@@ -104,7 +104,7 @@ func build(ctx context.Context, o Options) (*Root, error) {
 }
 
 // addInputs adds all that a tree is made from to its key.
-func (a *assembly) addInputs(key *cache.Key, recipeFile string) error {
+func (a *assembly) addInputs(key *cache.Key) error {
 	for _, p := range a.packages {
 		key.String(p.Name, p.SHA256)
 	}
@@ -113,9 +113,7 @@ func (a *assembly) addInputs(key *cache.Key, recipeFile string) error {
 		return err
 	}
 	key.String(string(info), filepath.Base(a.tools)) // named by its content
-	if err := key.File(recipeFile); err != nil {
-		return err
-	}
+	key.String(fmt.Sprint(*a.recipe))
 	if err := key.Tree(a.overlay()); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func releaseServeCommand() *cobra.Command {
 		Short: "Serve a release directory to machines, until interrupted",
 		Long: "Serve a release directory to machines, until interrupted. Any other web server works, too: the directory holds only files.\n" +
 			"Machines continue a download that broke off.",
-		Example: "  cairnctl release serve /mnt/usb/release\n  cairnctl release serve out/amd64/release --listen 192.168.1.5:8000",
+		Example: "  cairnctl release serve /mnt/usb/release\n  cairnctl release serve out/release --listen 192.168.1.5:8000",
 		Args:    usage(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return serveRelease(cmd.Context(), args[0], listen, cmd.OutOrStdout())
@@ -137,7 +137,7 @@ func releaseVerifyCommand(root string) *cobra.Command {
 		Long: "Check all signatures and chunks of a release directory. Print its releases and how long machines accept them.\n\n" +
 			"--root names the root metadata to trust. By default that is the file of this machine (" + release.AnchorPath + ").\n" +
 			"Without such a file the directory's own first root metadata are used, which only shows that the directory is intact.",
-		Example: "  cairnctl release verify /mnt/usb/release\n  cairnctl release verify out/amd64/release --root keys/1.root.json",
+		Example: "  cairnctl release verify /mnt/usb/release\n  cairnctl release verify out/release --root keys/1.root.json",
 		Args:    usage(cobra.ExactArgs(1)),
 	}
 	cmd.Flags().StringVar(&anchor, "root", "", "trusted root metadata, a `FILE`")

@@ -96,8 +96,8 @@ func Look(dir string) (Usage, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return Usage{}, fmt.Errorf("look for space: %w", &os.PathError{Op: "statfs", Path: dir, Err: err})
 	}
-	free := max(int64(st.Bavail)*st.Bsize, int64(st.Bfree)*st.Bsize-kernelPool)
-	return Usage{Size: int64(st.Blocks) * st.Bsize, Free: free}, nil
+	free := max(int64(st.Bavail)*int64(st.Bsize), int64(st.Bfree)*int64(st.Bsize)-kernelPool)
+	return Usage{Size: int64(st.Blocks) * int64(st.Bsize), Free: free}, nil
 }
 
 // Monitor watches the space on a file system. Its methods may be called at any

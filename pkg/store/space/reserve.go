@@ -76,7 +76,7 @@ func (r *Reserve) rebuild() error {
 	if err := unix.Fstatfs(int(f.Fd()), &st); err != nil {
 		return os.NewSyscallError("fstatfs", err)
 	}
-	r.size = min(r.size, int64(st.Blocks)*st.Bsize/r.share)
+	r.size = min(r.size, int64(st.Blocks)*int64(st.Bsize)/r.share)
 	if err := r.allocate(f); err != nil {
 		// An incomplete reserve is of no use, and others need the space.
 		return errors.Join(err, os.Remove(r.path))

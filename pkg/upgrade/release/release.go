@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
+	"runtime"
 )
 
 // Path is where a root file system keeps its Info.
@@ -14,6 +15,14 @@ const Path = "/usr/lib/cairn/release.json"
 // Version is the version of this source tree. A release's build sets it to the
 // released version by the linker's -X.
 var Version = "0.1.0-dev"
+
+// Target returns the name that releases have for the architecture of the running program: amd64, arm64 or armv7.
+func Target() string {
+	if runtime.GOARCH == "arm" {
+		return "armv7"
+	}
+	return runtime.GOARCH
+}
 
 // Info describes a root file system.
 type Info struct {

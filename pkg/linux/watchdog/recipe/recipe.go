@@ -23,7 +23,7 @@ const Timeout = 2 * time.Minute
 // maxSize is in bytes; a recipe shares one sector with the frame of a GRUB environment.
 const maxSize = 470
 
-// Recipe is a list of steps in the words of images/<target>/grub.cfg, which says what they mean. The first ones expect
+// Recipe is a list of steps in the words of images/grub.cfg, which says what they mean. The first ones expect
 // the machine that the recipe was made for.
 type Recipe []string
 
@@ -35,6 +35,8 @@ var drivers = map[string]func(d device) (Recipe, error){
 	"iTCO_wdt":     chipset,
 	"wdat_wdt":     table,
 	i6300esbDriver: i6300esb,
+
+	"Broadcom BCM2835 Watchdog timer": raspberryPi,
 }
 
 // device is a watchdog of the running kernel.

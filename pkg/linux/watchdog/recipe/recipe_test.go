@@ -157,3 +157,10 @@ func TestFindRefuses(t *testing.T) {
 		t.Errorf("no watchdog at all: %v; want fs.ErrNotExist", err)
 	}
 }
+
+func TestRaspberryPi(t *testing.T) {
+	r, err := Find(machine(t, "platform/soc/fe100000.watchdog/bcm2835-wdt", map[string]string{"DOG/identity": "Broadcom BCM2835 Watchdog timer\n"}))
+	if want := "write_dword/0xfe100024/0x5a0fffff write_dword/0xfe10001c/0x5a000020/0xff000030"; err != nil || r.String() != want {
+		t.Errorf("recipe %q, %v; want %q", r, err, want)
+	}
+}

@@ -1,0 +1,20 @@
+# What the disk image for 32-bit ARM is made with. U-Boot starts GRUB from it.
+# ../arm64/disk.yaml explains the keys.
+
+cmdline: >-
+  panic=10 cma=16M
+  reserve_mem=256K:64M:oops ramoops.mem_name=oops ramoops.record_size=16384
+  ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
+  ramoops.ecc=1
+
+raspberry_pi:
+  packages: [raspi-firmware, u-boot-rpi, dosfstools-, dpkg-]
+  files:
+    bootcode.bin: usr/lib/raspi-firmware/bootcode.bin
+    start.elf: usr/lib/raspi-firmware/start.elf
+    fixup.dat: usr/lib/raspi-firmware/fixup.dat
+    u-boot.bin: usr/lib/u-boot/rpi_2/u-boot.bin
+    licenses/firmware.txt: usr/share/doc/raspi-firmware/copyright
+    licenses/u-boot.txt: usr/share/doc/u-boot-rpi/copyright
+  boards:
+    Raspberry Pi 2 Model B: bcm2836-rpi-2-b.dtb
