@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"time"
 	_ "time/tzdata" // CronJobs name time zones, also by old names, which Debian's tzdata lacks
 
 	"k8s.io/apimachinery/pkg/util/errors"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
+	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver"
 )
 
 // runAPIServer is upstream's Run with a handler in front of everything else: a request reaches it before authentication and before
@@ -25,6 +27,7 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 	if err != nil {
 		return fmt.Errorf("configure: %w", err)
 	}
+	spareFlash(config)
 	// The aggregator's chain is the outermost. It passes other requests on to the apiserver and its extensions.
 	aggregator := config.Aggregator.GenericConfig
 	chain := aggregator.BuildHandlerChainFunc
@@ -53,4 +56,12 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 		return fmt.Errorf("prepare: %w", err)
 	}
 	return prepared.Run(ctx)
+}
+
+// spareFlash slows down two leases that upstream renews every 10 s. They were two of the five things that an idle server writes.
+func spareFlash(config *apiserver.Config) {
+	controlplane.IdentityLeaseRenewIntervalPeriod = 5 * time.Minute           // it lasts an hour
+	if extra := &config.KubeAPIs.ControlPlane.Extra; extra.PeerProxy == nil { // which is the only reader
+		extra.PeerEndpointReconcileInterval = time.Hour
+	}
 }
