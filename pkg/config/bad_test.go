@@ -21,10 +21,12 @@ var bad = []struct{ name, text, want string }{
 	{"no fuzz in new keys", "cairn:\n  network:\n    nameserver: [10.0.0.1]\n", "3: cairn.network.nameserver: unknown key; did you mean nameservers?"},
 	{"hyphen", "run-cmd: [a]\n", "1: run-cmd: unknown key; did you mean run_cmd?"},
 	{"misplaced", "labels: {a: b}\ncairn:\n  hostname: a\n", "1: labels: unknown key here; it belongs below cairn\n3: cairn.hostname: unknown key here; it belongs to the top level"},
-	{"k3OS key", "boot_cmd: [a]\nk3os: {password: hunter2, wifi: []}\n",
+	{"k3OS key", "boot_cmd: [a]\nk3os: {password: hunter2, install: {}}\n",
 		"1: boot_cmd: not supported; use run_cmd, which runs once the network is up\n" +
 			"2: cairn.password: not supported: no account has a password; use ssh_authorized_keys\n" +
-			"2: cairn.wifi: not supported yet"},
+			"2: cairn.install: not supported yet"},
+	{"wifi", "cairn:\n  wifi:\n  - {name: shop, passphrase: hunter2}\n  - {passphrase: long enough}\n",
+		"3: cairn.wifi[0].passphrase: want 8 to 63 ASCII characters, or 64 hexadecimal digits\n4: cairn.wifi[1]: want the network's name"},
 	{"odd key", "\"a\\nb\": 1\n", `1: "a\nb": unknown key; known here: hostname, ssh_authorized_keys, write_files, run_cmd, cairn`},
 	{"duplicate", "hostname: a\nrun_cmd: [b]\nhostname: c\n", "3: hostname: given twice, first on line 1"},
 	{"duplicate by spelling", "run_cmd: [a]\nruncmd: [b]\n", "2: run_cmd: given twice, first as run_cmd on line 1"},

@@ -61,7 +61,6 @@ var elsewhere = map[string]string{
 	"init_cmd":     "not supported; use run_cmd, which runs once the network is up",
 	"password":     "not supported: no account has a password; use ssh_authorized_keys",
 	"data_sources": "not supported yet",
-	"wifi":         "not supported yet",
 	"install":      "not supported yet",
 	"mode":         "not supported: the disk decides what is started",
 }

@@ -63,6 +63,12 @@ type Cairn struct {
 	TimeZone    string            `yaml:"time_zone,omitempty" check:"timeZone"`
 	Environment map[string]string `yaml:"environment,omitempty" k3os:"" keys:"variable" check:"oneLine" secret:""`
 	Network     Network           `yaml:"network,omitempty"`
+	// WiFi are the wireless networks that the machine joins, the preferred one first.
+	WiFi []WiFi `yaml:"wifi,omitempty"`
+	// WiFiCountry is a code of ISO 3166-1 such as DE. Empty: only the channels that all countries allow.
+	WiFiCountry string `yaml:"wifi_country,omitempty" check:"country"`
+	// ZRAM is how much may be swapped to compressed memory, as a share of the memory: 50%. Empty: 50% up to 4 GiB, else 0%.
+	ZRAM string `yaml:"zram,omitempty" check:"zram"`
 	// Datastore replaces the machine's own store if it has an endpoint.
 	Datastore Datastore `yaml:"datastore,omitempty"`
 	Upgrade   Upgrade   `yaml:"upgrade,omitempty" whole:""`

@@ -18,6 +18,9 @@ func (m *merger) checkWhole(c *Config) {
 	m.checkNetworks(c.Cairn.Cluster, c.Cairn.ServerURL == "")
 	m.checkVirtualIP(c.Cairn)
 	m.checkUpgrades(c.Cairn)
+	if c.Cairn.WiFiCountry != "" && len(c.Cairn.WiFi) == 0 {
+		m.problem("has no effect without cairn.wifi", "cairn", "wifi_country")
+	}
 	if len(strings.Join(c.Cairn.KernelArgs, " ")) > 400 { // GRUB reads them from one sector
 		m.problem("want at most 400 characters in all", "cairn", "kernel_args")
 	}

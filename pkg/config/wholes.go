@@ -17,6 +17,8 @@ func whole(t reflect.Type) func(r *reader, n *yaml.Node, path string) {
 		return wholeFile
 	case reflect.TypeFor[Interface]():
 		return wholeInterface
+	case reflect.TypeFor[WiFi]():
+		return wholeWiFi
 	case reflect.TypeFor[Route]():
 		return wholeRoute
 	case reflect.TypeFor[Datastore]():

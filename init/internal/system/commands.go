@@ -3,6 +3,7 @@ package system
 import (
 	"context"
 	"fmt"
+	"io"
 	"log"
 	"os/exec"
 	"strings"
@@ -22,11 +23,7 @@ type commands struct {
 // run runs a program to its end. It logs the end of the program's output, or returns it with the error.
 func (c *commands) run(ctx context.Context, argv ...string) error {
 	var out lastOutput
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Env = c.env
-	cmd.Stdout, cmd.Stderr = &out, &out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Run also ends the processes that the program started
-	err := c.reaper.Run(ctx, cmd)
+	err := c.stream(ctx, &out, argv...)
 	text := out.text()
 	if err != nil {
 		if text != "" {
@@ -38,6 +35,15 @@ func (c *commands) run(ctx context.Context, argv ...string) error {
 		c.log.Printf("%s: %s", argv[0], text)
 	}
 	return nil
+}
+
+// stream runs a program to its end, with its output going to out.
+func (c *commands) stream(ctx context.Context, out io.Writer, argv ...string) error {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Env = c.env
+	cmd.Stdout, cmd.Stderr = out, out
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // so that Run also ends the processes that the program started
+	return c.reaper.Run(ctx, cmd)
 }
 
 // maxOutput is how much of a program's output is kept, in bytes.

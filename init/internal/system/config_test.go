@@ -210,6 +210,10 @@ func TestHostname(t *testing.T) {
 	if again, err := hostname(root, ""); again != first || err != nil {
 		t.Errorf("hostname() = %q, %v at the second boot; want %q", again, err, first)
 	}
+	pi := tree(t, map[string]string{"sys/firmware/devicetree/base/model": "Pi\x00", "sys/firmware/devicetree/base/serial-number": "100000000a1b2c3d\x00"})
+	if got, err := hostname(pi, ""); got != "cairn-0a1b2c3d" || err != nil {
+		t.Errorf("hostname() = %q, %v; want the serial number's end", got, err)
+	}
 }
 
 func TestMachineID(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
+	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 )
 
@@ -32,6 +33,7 @@ func (h handler) Status() status.Status {
 	s.DataDisk = m.data.errors.status()
 	s.Addresses, s.Processes = net.addresses(), m.services.status()
 	s.NTP = net.timeServers()
+	s.Board, s.WrittenBytes = board("/"), cgroup.Written("/sys")
 	return s
 }
 

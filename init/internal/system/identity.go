@@ -9,10 +9,12 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
@@ -56,8 +58,8 @@ func writeMachineID(root string) error {
 		atomicfile.Write(filepath.Join(root, "etc/iscsi/initiatorname.iscsi"), append([]byte("InitiatorName=iqn.2026-01.io.cairn-os:"), id...), 0o600))
 }
 
-// hostname returns the configured name, or a random one from the first boot. It returns a name also with an error, which
-// means that the next boot may choose another name.
+// hostname returns the configured name, or the one from the first boot: by the board's serial number, or random. It returns a
+// name also with an error, which means that the next boot may choose another name.
 func hostname(root, configured string) (string, error) {
 	if configured != "" {
 		return configured, nil
@@ -75,10 +77,28 @@ func hostname(root, configured string) (string, error) {
 		return "cairn", fmt.Errorf("make a hostname: %w", err)
 	}
 	name := "cairn-" + hex.EncodeToString(random[:])
+	if b := board(root); b != nil {
+		// Of a Raspberry Pi's 16 digits only the last 8 differ.
+		if serial, err := strconv.ParseUint(b.Serial, 16, 64); err == nil && uint32(serial) != 0 {
+			name = fmt.Sprintf("cairn-%08x", uint32(serial))
+		}
+	}
 	if err := atomicfile.Write(file, []byte(name+"\n"), 0o644); err != nil {
 		return name, fmt.Errorf("keep hostname: %w", err)
 	}
 	return name, nil
+}
+
+// board returns what the device tree says of the machine; nil if there is none.
+func board(root string) *status.Board {
+	property := func(name string) string {
+		data, _ := os.ReadFile(filepath.Join(root, "sys/firmware/devicetree/base", name)) // each is optional
+		return strings.TrimRight(string(data), "\x00")
+	}
+	if model := property("model"); model != "" {
+		return &status.Board{Model: model, Serial: property("serial-number")}
+	}
+	return nil
 }
 
 // writeNames writes /etc/hostname and /etc/hosts. It keeps the root's own lines in /etc/hosts.

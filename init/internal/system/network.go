@@ -105,7 +105,7 @@ func (m *machine) loadFirewall(ctx context.Context) error {
 func (m *machine) startNetwork(ctx context.Context) error {
 	n, err := network.New(m.config.Cairn.Network, network.Options{
 		Logger: consoleLogger(m.log.Printf), Hostname: m.hostname, FallbackDNS: m.config.Cairn.DNSNameservers,
-		LeaseDir: leaseDir,
+		LeaseDir: leaseDir, WiFi: len(m.config.Cairn.WiFi) > 0,
 	})
 	if err != nil {
 		return err

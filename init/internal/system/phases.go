@@ -38,7 +38,8 @@ func (m *machine) bootPhases() []sequence.Phase {
 	hardware := func() bool { return !m.opt.Container }
 	noteRepairs := func(context.Context) error { return m.data.errors.note(repairsFile, time.Now()) } // once the clock is right
 	loadModules := func(context.Context) error { return m.devices.load(m.config.Cairn.Modules) }
-	swap := func(ctx context.Context) error { return startSwap(ctx, &m.devices, &m.commands) }
+	swap := func(ctx context.Context) error { return startSwap(ctx, m.config.Cairn.ZRAM, &m.devices, &m.commands) }
+	joinWiFi := func(ctx context.Context) error { return (&wifi{commands: &m.commands}).start(ctx, m.config.Cairn) }
 	arguments := func(context.Context) error { return keepArguments(m) }
 	slots := func() bool { _, ok := m.opt.Line.Get("cairn.slot"); return m.opt.Container && ok }
 	return []sequence.Phase{
@@ -64,6 +65,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "files", Run: m.writeFiles, Timeout: 2 * time.Minute, Policy: sequence.Report},
 		{Name: "ssh keys", Run: m.setUpSSH, Timeout: 2 * time.Minute, Policy: sequence.Report},
 		{Name: "firewall", Run: m.loadFirewall, Timeout: 30 * time.Second, Policy: sequence.Report},
+		{Name: "wifi", Run: joinWiFi, Timeout: time.Minute, Policy: sequence.Report},
 		{Name: "network", Run: m.startNetwork, Timeout: networkTimeout + 30*time.Second, Policy: sequence.Report},
 		{Name: "kernel arguments", Run: arguments, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "commands", Run: m.runCommands, Policy: sequence.Report, Timeout: commandTimeout},

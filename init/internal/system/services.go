@@ -3,6 +3,7 @@ package system
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -27,7 +28,10 @@ type memory struct {
 	min, max int64 // bytes
 }
 
-func (s memory) of(total int64) int64 { return min(max(total*s.percent/100, s.min), s.max) }
+// of returns the share of total bytes. With 32 bits it is at most half of the 3 GiB that a process can address.
+func (s memory) of(total int64) int64 {
+	return min(max(total*s.percent/100, s.min), s.max, math.MaxInt/4*3)
+}
 
 // Some processes wait for other machines or for a person, and say for what. A restart would not help them.
 const (

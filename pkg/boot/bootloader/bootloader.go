@@ -1,5 +1,5 @@
 // Package bootloader keeps the slot state (package slot) on CAIRN_SYS, where
-// GRUB reads it and counts tries by images/<target>/grub.cfg.
+// GRUB reads it and counts tries by images/grub.cfg.
 //
 // The state has two copies, a file of one sector each. A change replaces the
 // older copy in place, so a power cut leaves the state before the change or the

@@ -33,6 +33,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Hostname is the name for DHCP servers.
 	Hostname string
+	// WiFi says that Radio joins a network. It then uses DHCP, unless the configuration names it.
+	WiFi bool
 	// FallbackDNS are the name servers if neither the configuration nor DHCP names one.
 	FallbackDNS []string
 	// ResolvConf is the file to write; "": /etc/resolv.conf.

@@ -36,10 +36,11 @@ type route struct {
 }
 
 // Metrics of default routes. The link's index is added, so that two interfaces do not replace each other's route.
-// Static routes win.
+// Static routes win, and a cable wins over the radio.
 const (
 	staticMetric = 100
 	dhcpMetric   = 1000
+	radioMetric  = 2000 // added
 )
 
 // defaultPlan is for wired interfaces if the configuration names none.
@@ -125,7 +126,7 @@ func (n *Network) planFor(link netlink.Link) (plan, bool) {
 			return p, true
 		}
 	}
-	if len(n.plans) == 0 && physical(link) && !wireless("/sys/class/net", attrs.Name) {
+	if n.options.WiFi && attrs.Name == Radio || len(n.plans) == 0 && physical(link) && !wireless("/sys/class/net", attrs.Name) {
 		return defaultPlan, true
 	}
 	return plan{}, false

@@ -91,7 +91,7 @@ func (p *port) applyStatic() error {
 	}
 	for _, r := range p.plan.routes {
 		if r.to.Bits() == 0 && r.metric == 0 {
-			r.metric = staticMetric + p.index
+			r.metric = staticMetric + p.rank()
 		}
 		errs = append(errs, addRoute(p.kernelRoute(r, unix.RTPROT_STATIC, netip.Prefix{})))
 	}
@@ -134,7 +134,7 @@ func (p *port) applyLease(old, now *dhcp.Lease) error {
 func (p *port) leaseRoutes(l *dhcp.Lease) []route {
 	var all []route
 	for _, r := range l.Routes {
-		all = append(all, route{r.To, r.Via, dhcpMetric + p.index})
+		all = append(all, route{r.To, r.Via, dhcpMetric + p.rank()})
 	}
 	slices.SortStableFunc(all, func(a, b route) int {
 		switch {
@@ -237,4 +237,12 @@ func hasIPv6(index int) bool {
 	filter := &netlink.Route{LinkIndex: index, Dst: nil}
 	routes, err := netlink.RouteListFiltered(netlink.FAMILY_V6, filter, netlink.RT_FILTER_OIF|netlink.RT_FILTER_DST)
 	return err == nil && len(routes) > 0
+}
+
+// rank is what the port adds to the metrics of its routes.
+func (p *port) rank() int {
+	if p.name == Radio {
+		return radioMetric + p.index
+	}
+	return p.index
 }

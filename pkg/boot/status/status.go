@@ -35,6 +35,15 @@ type Status struct {
 	Watchdog  *Watchdog `json:"watchdog,omitempty"` // nil if none is armed
 	// DataDisk says which error the data disk has or had, and what to do; empty if it had none.
 	DataDisk string `json:"data_disk,omitempty"`
+	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
+	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
+	Board        *Board           `json:"board,omitempty"` // nil without a device tree
+}
+
+// Board is the hardware as its device tree names it.
+type Board struct {
+	Model  string `json:"model"`
+	Serial string `json:"serial,omitempty"`
 }
 
 // MarshalJSON writes empty lists as [], not as null, which is easier for scripts.
@@ -145,6 +154,8 @@ type Process struct {
 	GroupBytes     int64  `json:"group_bytes,omitempty"`
 	GroupPeakBytes int64  `json:"group_peak_bytes,omitempty"`
 	Log            string `json:"log,omitempty"` // path of its log file
+	// AddressPercent is how much of its address space the main process has mapped; only on machines with 32 bits.
+	AddressPercent int64 `json:"address_percent,omitempty"`
 }
 
 // Address is one address of a network link, in CIDR form.

@@ -71,6 +71,9 @@ func (p Process) problem() (problem, advice string) {
 	logs := fmt.Sprintf("See `cairnctl logs %s`", p.Name)
 	switch p.State {
 	case "ready", "done":
+		if p.AddressPercent >= 85 {
+			return fmt.Sprintf("%s uses %d%% of what 32 bits can address", p.Name, p.AddressPercent), "It will fail at 100%: use a 64-bit machine for a cluster of this size."
+		}
 		return "", ""
 	case Silent:
 		return p.Name + " does not answer", "Init restarts it after a minute."

@@ -147,18 +147,21 @@ func (u *unit) waitsForDisk() bool {
 
 // measure adds the memory figures of a running process.
 func (u *unit) measure(p *status.Process) {
-	p.RSSBytes = rss(p.PID)
+	p.RSSBytes = memory(p.PID, "VmRSS")
+	if strconv.IntSize == 32 {
+		p.AddressPercent = memory(p.PID, "VmSize") * 100 / (3 << 30) // CONFIG_VMSPLIT_3G
+	}
 	p.GroupBytes, p.GroupPeakBytes = u.group.Memory()
 }
 
-// rss reads VmRSS; 0 if the process is gone.
-func rss(pid int) int64 {
+// memory reads a size of proc_pid_status(5), in bytes; 0 if the process is gone.
+func memory(pid int, field string) int64 {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0
 	}
 	for line := range strings.SplitSeq(string(data), "\n") {
-		if v, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if v, ok := strings.CutPrefix(line, field+":"); ok {
 			kib, err := strconv.ParseInt(strings.TrimSuffix(strings.TrimSpace(v), " kB"), 10, 64)
 			if err != nil {
 				return 0

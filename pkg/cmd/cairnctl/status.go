@@ -1,9 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -44,6 +47,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	fmt.Fprintf(w, "%s\n\n", st.Verdict)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS)
+	if st.Board != nil {
+		fmt.Fprintf(t, "Board\t%s%s\n", st.Board.Model, after(", serial number ", st.Board.Serial))
+	}
 	if st.Role != "" {
 		fmt.Fprintf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
 	}
@@ -58,6 +64,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	}
 	if st.DataDisk != "" {
 		fmt.Fprintf(t, "Data disk\t%s\n", st.DataDisk)
+	}
+	if len(st.WrittenBytes) > 0 {
+		fmt.Fprintf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
 	}
 	if st.Store != nil {
 		fmt.Fprintf(t, "Store\t%s\n", st.Store.Text)
@@ -117,6 +126,21 @@ func nodeText(n *status.Node, uptime status.Seconds) string {
 	default:
 		return fmt.Sprintf("%s is not Ready: %s", n.Name, why)
 	}
+}
+
+// writtenText says who wears the flash, the worst first. On the first day a rate would mostly show the boot.
+func writtenText(written map[string]int64, uptime status.Seconds) string {
+	unit, scale := "MB since the start", 1e-6
+	if uptime >= 86400 {
+		unit, scale = "MB a day", 1e-6*86400/float64(uptime)
+	}
+	var total int64
+	var each []string
+	for _, name := range slices.SortedFunc(maps.Keys(written), func(a, b string) int { return cmp.Compare(written[b], written[a]) }) {
+		total += written[name]
+		each = append(each, fmt.Sprintf("%s %.1f", name, float64(written[name])*scale))
+	}
+	return fmt.Sprintf("%.1f %s: %s", float64(total)*scale, unit, strings.Join(each, ", "))
 }
 
 func healthText(h status.Health) string {

@@ -1,0 +1,96 @@
+package system
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/cairn-os/cairn/init/internal/guard"
+	"github.com/cairn-os/cairn/pkg/boot/network"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+)
+
+const (
+	supplicant       = "/usr/sbin/wpa_supplicant"
+	supplicantConfig = "/run/cairn/wpa_supplicant.conf"
+	// radioTimeout is how long the boot waits for the radio, whose driver loads firmware first.
+	radioTimeout = 15 * time.Second
+)
+
+// wifi keeps wpa_supplicant running. That is no supervised service, because the phases before the services need the network.
+type wifi struct {
+	commands *commands
+
+	mu   sync.Mutex
+	said string // the console's last line about it
+}
+
+// start joins the networks of c from now on, and waits until the machine has a radio.
+func (w *wifi) start(ctx context.Context, c config.Cairn) error {
+	if len(c.WiFi) == 0 {
+		return nil
+	}
+	if _, err := os.Stat(supplicant); err != nil {
+		return errors.New("cairn.wifi: only the images for ARM have Wi-Fi; remove the key")
+	}
+	text, err := network.SupplicantConfig(c.WiFi, c.WiFiCountry)
+	if err == nil {
+		err = os.WriteFile(supplicantConfig, []byte(text), 0o600)
+	}
+	if err != nil {
+		return err
+	}
+	w.say("looking for the networks of cairn.wifi")
+	guard.Go(w.commands.log.Printf, "wifi", func() error { return w.run(context.WithoutCancel(ctx)) })
+	waiting, cancel := context.WithTimeout(ctx, radioTimeout)
+	defer cancel()
+	if awaitRadio(waiting) != nil {
+		return errors.New("cairn.wifi: this machine has no radio that Cairn can drive; see `cairnctl help boards`")
+	}
+	return nil
+}
+
+// run starts wpa_supplicant again whenever it ends.
+func (w *wifi) run(ctx context.Context) error {
+	for awaitRadio(ctx) == nil {
+		err := w.commands.stream(ctx, w, supplicant, "-D", "nl80211", "-i", network.Radio, "-c", supplicantConfig)
+		if retry.Pause(ctx, 10*time.Second) == nil {
+			w.say(fmt.Sprintf("wpa_supplicant ended (%v), and starts again", err))
+		}
+	}
+	return ctx.Err()
+}
+
+func awaitRadio(ctx context.Context) error {
+	for {
+		if _, err := os.Stat("/sys/class/net/" + network.Radio); err == nil {
+			return nil
+		}
+		if err := retry.Pause(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// Write takes wpa_supplicant's output, which comes in whole lines.
+func (w *wifi) Write(p []byte) (int, error) {
+	for line := range strings.Lines(string(p)) {
+		w.say(network.SupplicantEvent(line))
+	}
+	return len(p), nil
+}
+
+// say prints text on the console, unless it is empty or nothing new.
+func (w *wifi) say(text string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if text != "" && text != w.said {
+		w.said = text
+		w.commands.log.Printf("wifi: %s", text)
+	}
+}

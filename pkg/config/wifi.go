@@ -1,0 +1,16 @@
+package config
+
+import "go.yaml.in/yaml/v3"
+
+// WiFi is a wireless network with WPA2-Personal, or an open one.
+type WiFi struct {
+	Name string `yaml:"name,omitempty" check:"ssid"`
+	// Passphrase has 8 to 63 characters, or is the key itself as 64 hexadecimal digits. Empty: an open network.
+	Passphrase string `yaml:"passphrase,omitempty" check:"passphrase" secret:""`
+}
+
+func wholeWiFi(r *reader, n *yaml.Node, path string) {
+	if get(n, "name") == nil {
+		r.problem(n, path, "want the network's name")
+	}
+}
