@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sys/unix"
 	"k8s.io/apiserver/pkg/util/feature"
+	"k8s.io/component-base/metrics/legacyregistry"
 	kubelet "k8s.io/kubernetes/cmd/kubelet/app"
 	"k8s.io/kubernetes/cmd/kubelet/app/options"
 	kubeletconfig "k8s.io/kubernetes/pkg/kubelet/apis/config"
@@ -56,7 +57,7 @@ func inspectHost(dir string) (host, error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return h, fmt.Errorf("statfs %s: %w", dir, err)
 	}
-	h.disk = int64(st.Blocks) * st.Bsize
+	h.disk = int64(st.Blocks) * int64(st.Bsize)
 	if h.memory, err = meminfo.Total(); err != nil {
 		return h, err
 	}
@@ -81,6 +82,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 		return err
 	}
 	if err := n.endPodsAtShutdown(ctx, &server.KubeletConfiguration); err != nil {
+		return err
+	}
+	if err := legacyregistry.CustomRegister(newWrittenMetric()); err != nil {
 		return err
 	}
 	deps, err := kubelet.UnsecuredDependencies(ctx, server, feature.DefaultFeatureGate)

@@ -32,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
+	"github.com/cairn-os/cairn/pkg/kube/foreignimage"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -151,6 +152,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"declarations": n.afterServer(forever, n.declare),
 		"batteries":    n.afterServer(forever, n.runBatteries),
 		"address":      n.keepAddress,
+		"images":       n.afterServer(forever, foreignimage.Watcher{Node: n.Name, Containerd: n.Containerd, API: n.client, Log: n.log}.Run),
 		"readiness": func(ctx context.Context) error {
 			if err := n.awaitReady(ctx, begin); err != nil {
 				return err
