@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -16,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/hack/runner"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // runOptions are the flags of "build.sh run".
@@ -23,6 +27,7 @@ type runOptions struct {
 	check    bool
 	native   bool
 	keep     bool
+	target   target.Target
 	firmware string
 	memory   int
 	diskGiB  int64
@@ -34,7 +39,7 @@ type runOptions struct {
 func runCommand() *cobra.Command {
 	var o runOptions
 	cmd := &cobra.Command{
-		Use:   "run",
+		Use:   "run [amd64|arm64|armv7]",
 		Short: "Build the image and boot it",
 		Long: "Build the image and boot it: in QEMU, or with --native in namespaces of this machine.\n\n" +
 			"Without --check the console stays attached until the machine is off. Meanwhile, in a\n" +
@@ -42,15 +47,20 @@ func runCommand() *cobra.Command {
 			"  export KUBECONFIG=out/run/kubeconfig\n  out/run/kubectl get nodes\n" +
 			"  ssh -i out/run/ssh_key -p 2222 -o NoHostAuthenticationForLocalhost=yes root@127.0.0.1 cairnctl status\n\n" +
 			"Ctrl-A X leaves the console and pulls the plug.",
-		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n  ./build.sh run --native --check",
-		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return run(cmd.Context(), o, cmd.OutOrStdout()) },
+		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n  ./build.sh run --native --check\n  ./build.sh run arm64",
+		Args:    cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if o.target, err = target.Named(strings.Join(args, "")); err != nil {
+				return err
+			}
+			return run(cmd.Context(), o, cmd.OutOrStdout())
+		},
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.check, "check", false, "deploy a pod, fetch its page through a Service, print the timeline, power off; exit code 0 if all of it worked")
 	f.BoolVar(&o.native, "native", false, "run the root tree in namespaces of this machine instead of QEMU (needs root)")
 	f.BoolVar(&o.keep, "keep", false, "boot the machine of the last run again instead of a new one")
-	f.StringVar(&o.firmware, "firmware", "bios", "what QEMU starts with: bios or uefi")
+	f.StringVar(&o.firmware, "firmware", "", "what QEMU starts with: for amd64 bios (default) or uefi, for ARM u-boot (default), for arm64 also uefi")
 	f.IntVar(&o.memory, "memory", 1024, "memory of the QEMU machine in MiB")
 	f.Int64Var(&o.diskGiB, "disk", 8, "size of the QEMU machine's disk in GiB (sparse)")
 	f.DurationVar(&o.timeout, "timeout", 15*time.Minute, "how long --check waits")
@@ -60,10 +70,14 @@ func runCommand() *cobra.Command {
 }
 
 func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
-	if o.firmware != string(vm.BIOS) && o.firmware != string(vm.UEFI) {
-		return fmt.Errorf("--firmware %q: want bios or uefi", o.firmware)
+	firmwares := vm.Firmwares(o.target)
+	if o.firmware = cmp.Or(o.firmware, string(firmwares[0])); !slices.Contains(firmwares, vm.Firmware(o.firmware)) {
+		return fmt.Errorf("--firmware %q: for %s want one of %v", o.firmware, o.target.Name, firmwares)
 	}
-	b, err := image.New(ctx, image.Options{})
+	if o.native && o.target != target.AMD64 {
+		return fmt.Errorf("--native cannot run %s on this machine's processor; leave it out", o.target.Name)
+	}
+	b, err := image.New(ctx, image.Options{Target: o.target})
 	if err != nil {
 		return err
 	}
@@ -98,7 +112,7 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	}
 	go func() {
 		if _, err := runner.Access(ctx, m, built, o.dir); err == nil {
-			fmt.Fprintf(out, "\r\n==> KUBECONFIG=%s/kubeconfig %s/kubectl get nodes\r\n", o.dir, o.dir)
+			fmt.Fprintf(out, "\r\n==> KUBECONFIG=%s/kubeconfig %s get nodes\r\n", o.dir, cmp.Or(built.KubeCtl, "kubectl"))
 		}
 	}()
 	select {

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -15,7 +16,7 @@ import (
 func testCommand() *cobra.Command {
 	var run string
 	cmd := &cobra.Command{
-		Use:   "test [all|unit|native|vm|chaos|sweep|conformance]",
+		Use:   "test [all|unit|native|vm|chaos|sweep|conformance|arm64|armv7|mixed]",
 		Short: "Run the tests: one lane, or unit, native and vm",
 		Long: "Run the tests: one lane, or unit, native and vm without the tests that take minutes. Those run with \"all\", and when the\n" +
 			"change at hand touches what they test. A change is what differs from the branch that the current one follows.\n\n" +
@@ -30,7 +31,10 @@ func testCommand() *cobra.Command {
 			"          \"all\" runs a sample\n" +
 			"  conformance  Kubernetes' conformance tests and its tests of NetworkPolicies, on two machines in namespaces; needs\n" +
 			"          root, an hour. Results go to out/conformance/. --run TestConformance/kubernetes or TestConformance/policies\n" +
-			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests",
+			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests\n" +
+			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi; two hours.\n" +
+			"          A run without a lane includes a sample of arm64 when images, kernel-config or pkg/build changed\n" +
+			"  mixed   a cluster of all three architectures forms and upgrades",
 		Example: "  ./build.sh test\n  ./build.sh test unit\n  ./build.sh test all --run TestVMUpgrade\n" +
 			"  CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run TestCluster",
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
@@ -42,16 +46,24 @@ func testCommand() *cobra.Command {
 				return err
 			}
 			o := lane.Options{Lanes: args, Run: run, Output: cmd.OutOrStdout(), Tags: binaries.Tags}
-			if slices.Equal(args, []string{"all"}) {
-				args, o.Lanes, o.Long = nil, nil, true
+			switch strings.Join(args, "") {
+			case "":
+				o.Lanes = lane.Default(ctx)
+			case "all":
+				o.Lanes, o.Long = lane.Names, true
+			case "arm64", "armv7":
+				o.Long = true
 			}
 			if o.StoreEnv, err = b.StoreEnv(ctx); err != nil {
 				return err
 			}
-			if o.Images, err = filepath.Abs(b.Dir()); err != nil {
+			if o.Images, err = filepath.Abs(filepath.Dir(b.Dir())); err != nil {
 				return err
 			}
-			if len(args) == 0 || lane.NeedsImage(args[0]) {
+			for _, t := range lane.Targets(o.Lanes) {
+				if b, err = image.New(ctx, image.Options{Target: t}); err != nil {
+					return err
+				}
 				if _, err := b.Image(ctx, false); err != nil {
 					return err
 				}

@@ -1,7 +1,7 @@
 // Package lane runs the project's tests: "build.sh test". A lane is a set of tests that need the same things.
 //
 // The lane unit tests values, formats and state machines, native starts machines in namespaces of this one, and vm
-// boots the real image in QEMU. The lanes chaos, sweep and conformance take long and run only when they are named.
+// boots the real image in QEMU. The lanes of Apart take long and run only when they are named.
 //
 // A run leaves out the tests that call Long, unless the change at hand touches what they test. It lists what it skipped
 // with the reason, so that a test that never runs does not look like one that passes, and its ten slowest tests.
@@ -15,23 +15,28 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // Variable is the environment variable that names the lane a test runs in.
 const Variable = "CAIRN_LANE"
+
+// imagesVariable names the directory with the outputs of the image under test.
+const imagesVariable = "CAIRN_IMAGES"
 
 // Names lists the lanes in the order in which they run.
 var Names = []string{"unit", "native", "vm"}
 
 // Apart lists the lanes that run only when they are named, because they take
 // long. Those of Names run a sample of the first two.
-var Apart = []string{"chaos", "sweep", "conformance"}
+var Apart = []string{"chaos", "sweep", "conformance", "arm64", "armv7", "mixed"}
 
 // longVariable and changedVariable tell Long whether to skip.
 const (
@@ -55,10 +60,12 @@ func Long(t testing.TB, areas ...string) {
 // Thorough reports whether the run includes what takes minutes: all of it, or what tests a folder in which a file has
 // changed. Areas are folders of the source tree, such as "pkg/cluster"; none is for what takes a quarter of an hour.
 func Thorough(areas ...string) bool {
-	if os.Getenv(longVariable) == "1" {
-		return true
-	}
-	return slices.ContainsFunc(strings.Split(os.Getenv(changedVariable), ","), func(dir string) bool {
+	return os.Getenv(longVariable) == "1" || touches(strings.Split(os.Getenv(changedVariable), ","), areas...)
+}
+
+// touches reports whether one of the folders dirs is in one of the areas.
+func touches(dirs []string, areas ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool {
 		return slices.ContainsFunc(areas, func(area string) bool { return strings.HasPrefix(dir+"/", area+"/") })
 	})
 }
@@ -73,10 +80,10 @@ func Require(t testing.TB, name string) {
 
 // Options say what to run and where the output goes.
 type Options struct {
-	Lanes  []string // of Names and Apart; empty means all of Names
+	Lanes  []string // of Names and Apart
 	Long   bool     // include the tests that call Long
 	Run    string   // the -run pattern of go test
-	Images string   // directory of the built image's outputs, for native and vm
+	Images string   // directory with the outputs of each of the lanes' Targets
 	Output io.Writer
 	Tags   string // build tags of the programs under test
 	// StoreEnv is the environment that links the store's tests against dqlite.
@@ -111,10 +118,27 @@ var lanePackages = map[string][]string{
 	"vm":          {"./pkg/build/grub/...", "./hack/vm/...", "./hack/runner/..."},
 	"sweep":       {"./hack/runner/..."},
 	"conformance": {"./hack/runner/..."},
+	"arm64":       {"./hack/runner/..."},
+	"armv7":       {"./hack/runner/..."},
+	"mixed":       {"./hack/runner/..."},
 }
 
-// NeedsImage reports whether a lane starts machines from the built image.
-func NeedsImage(lane string) bool { return len(lanePackages[lane]) > 0 }
+// Default returns the lanes of a run that names none: Names, and arm64 if the change at hand touches its inputs.
+func Default(ctx context.Context) []string {
+	if touches(changed(ctx), "images", "kernel-config", "pkg/build") {
+		return append(slices.Clone(Names), "arm64")
+	}
+	return Names
+}
+
+// Targets returns the targets whose images the lanes need.
+func Targets(lanes []string) []target.Target {
+	return slices.DeleteFunc(slices.Clone(target.All), func(t target.Target) bool {
+		return !slices.ContainsFunc(lanes, func(lane string) bool {
+			return lane == t.Name || lane == "mixed" || t == target.AMD64 && len(lanePackages[lane]) > 0
+		})
+	})
+}
 
 // storeLanes hold the tests of the lanes apart that are the store's.
 var storeLanes = map[string][]string{
@@ -124,10 +148,6 @@ var storeLanes = map[string][]string{
 // Run runs the lanes one after the other and returns an error when anything
 // failed. It goes on after a failure, so that one run shows all of them.
 func Run(ctx context.Context, o Options) error {
-	lanes := o.Lanes
-	if len(lanes) == 0 {
-		lanes = Names
-	}
 	var r results
 	var failed []string
 	env := []string{changedVariable + "=" + strings.Join(changed(ctx), ",")}
@@ -135,7 +155,7 @@ func Run(ctx context.Context, o Options) error {
 		env = append(env, longVariable+"=1")
 	}
 	o.env = env
-	for _, lane := range lanes {
+	for _, lane := range o.Lanes {
 		if known := slices.Concat(Names, Apart); !slices.Contains(known, lane) {
 			return fmt.Errorf("lane %q: want one of %s", lane, strings.Join(known, ", "))
 		}
@@ -161,7 +181,12 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 		env := append([]string{"CAIRN_POWERCUTS=" + cmp.Or(os.Getenv("CAIRN_POWERCUTS"), "1000")}, o.StoreEnv...)
 		return []command{goTest(lane, o, env, "-p=1", "-timeout=24h", packages)}, nil
 	}
-	if tests, ok := map[string]string{"sweep": "^TestSweep", "conformance": "^TestConformance"}[lane]; ok {
+	if t, err := target.Named(lane); err == nil { // the lane vm with another image
+		o.Run = cmp.Or(o.Run, map[bool]string{false: "^TestBoard", true: "^Test(Board|VM(Firmware|Upgrade|BootFaults|PulledPlug)$)"}[o.Long])
+		env := []string{"CGO_ENABLED=0", Variable + "=vm", imagesVariable + "=" + filepath.Join(o.Images, t.Name)}
+		return []command{goTest(lane, o, env, "-p=1", "-timeout=8h", lanePackages[lane])}, nil
+	}
+	if tests, ok := map[string]string{"sweep": "^TestSweep", "conformance": "^TestConformance", "mixed": "^TestMixed"}[lane]; ok {
 		o.Run = cmp.Or(o.Run, tests) // its package holds the tests of other lanes too
 		return []command{goTest(lane, o, []string{"CGO_ENABLED=0"}, "-p=1", "-timeout=6h", lanePackages[lane])}, nil
 	}
@@ -229,7 +254,7 @@ func run(ctx context.Context, o Options, lane string, c command, r *results) (er
 	step := progress.FromContext(ctx).Start(lane + ": " + c.name)
 	defer step.Done(&err)
 	cmd := exec.CommandContext(ctx, c.argv[0], c.argv[1:]...)
-	cmd.Env = slices.Concat(os.Environ(), c.env, o.env, []string{Variable + "=" + lane, "CAIRN_IMAGES=" + o.Images})
+	cmd.Env = slices.Concat(os.Environ(), o.env, []string{Variable + "=" + lane, imagesVariable + "=" + filepath.Join(o.Images, target.AMD64.Name)}, c.env)
 	child.Bind(cmd) // tests start machines, which must not outlive a run
 	if !c.test {
 		out, err := cmd.CombinedOutput()

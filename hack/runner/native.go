@@ -49,7 +49,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	if err != nil {
 		return nil, err
 	}
-	seed, err := seedConfig(o.Name, "", &config.Network{Interfaces: map[string]config.Interface{"eth0": o.card()}}, o.Config)
+	seed, err := seedConfig(o.Name, "", config.Cairn{Network: config.Network{Interfaces: map[string]config.Interface{"eth0": o.card()}}}, o.Config)
 	if err != nil {
 		return nil, err
 	}

@@ -9,11 +9,16 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/hack/vm"
+	"github.com/cairn-os/cairn/pkg/boot/bootloader"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/config"
 )
 
@@ -43,6 +48,7 @@ type VMOptions struct {
 // VM is a machine in QEMU. Its disk stays between Start and Start.
 type VM struct {
 	o       VMOptions
+	target  target.Target
 	disk    string
 	shell   *Shell
 	machine *vm.Machine
@@ -74,15 +80,32 @@ func NewVM(built *image.Output, o VMOptions) (*VM, error) {
 	if err != nil {
 		return nil, err
 	}
-	seed, err := seedConfig(o.Name, authorized, o.network(), o.Config)
+	seed, err := seedConfig(o.Name, authorized, config.Cairn{Network: o.network(), KernelArgs: m.kernelArgs()}, o.Config)
 	if err != nil {
 		return nil, err
+	}
+	if args := strings.Join(m.kernelArgs(), " "); args != "" { // already for the first boot
+		block, err := slot.EncodeBlock(slot.Size, slot.Variable{Name: "args_tries", Value: "k"}, slot.Variable{Name: "args", Value: args})
+		if err := errors.Join(err, disk.Put(m.disk, partition.System, disk.Files{bootloader.KernelArguments: block})); err != nil {
+			return nil, err
+		}
 	}
 	return m, disk.Seed(m.disk, map[string][]byte{"config.yaml": seed, "images/hello.tar": hello})
 }
 
+// kernelArgs returns what the machine needs because it is emulated.
+func (m *VM) kernelArgs() (args []string) {
+	if m.target == target.ARM64 {
+		args = append(args, "kpti=0") // else QEMU drops its address translations at every system call
+	}
+	if m.o.Firmware == vm.RaspberryPi {
+		args = append(args, "initcall_blacklist=bcm2835_wdt_driver_init")
+	}
+	return args
+}
+
 // OpenVM returns the machine whose disk an earlier NewVM made in o.Dir.
-func OpenVM(_ *image.Output, o VMOptions) (*VM, error) {
+func OpenVM(built *image.Output, o VMOptions) (*VM, error) {
 	for _, port := range []*int{&o.APIPort, &o.SSHPort, &o.PagePort} {
 		if *port == 0 {
 			free, err := freePort()
@@ -97,17 +120,17 @@ func OpenVM(_ *image.Output, o VMOptions) (*VM, error) {
 		return nil, err
 	}
 	return &VM{
-		o: o, disk: filepath.Join(o.Dir, "disk.img"),
+		o: o, target: built.Target, disk: filepath.Join(o.Dir, "disk.img"),
 		shell: &Shell{addr: fmt.Sprintf("127.0.0.1:%d", o.SSHPort), signer: signer},
 	}, nil
 }
 
-// network is the network's configuration; nil asks for DHCP at the only card.
-func (o VMOptions) network() *config.Network {
+// network is the network's configuration; without a wire it is DHCP at the only card.
+func (o VMOptions) network() config.Network {
 	if o.Wire == nil {
-		return nil
+		return config.Network{}
 	}
-	return &config.Network{Interfaces: map[string]config.Interface{
+	return config.Network{Interfaces: map[string]config.Interface{
 		"eth0": {DHCP: true}, // QEMU's own network: the way to this machine and out
 		"wire": {MAC: o.mac(), Addresses: []string{o.Address.String()}},
 	}}
@@ -135,7 +158,7 @@ func (m *VM) Start(ctx context.Context) error {
 		attached = ""
 	}
 	machine, err := vm.Start(ctx, vm.Config{
-		Disk: attached, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
+		Disk: attached, Target: m.target, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
 		Forward: map[int]int{m.o.APIPort: 6443, m.o.SSHPort: 22, m.o.PagePort: HelloPort}, Wire: m.o.Wire, MAC: m.o.mac(),
 		Pace: m.o.Pace, Args: m.o.Drive,
 	})
@@ -197,7 +220,7 @@ func (m *VM) Emulated() string {
 	if m.machine.KVM {
 		return "KVM"
 	}
-	return "software emulation: /dev/kvm runs no guest here"
+	return "software emulation: /dev/kvm runs no such guest here"
 }
 
 // freePort returns a TCP port of 127.0.0.1 that nobody listens on now.

@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 )
 
@@ -168,6 +169,9 @@ func (f *faulty) test(t *testing.T, one fault) {
 	version := fmt.Sprintf("0.2.%d", f.count)
 	v := variant.Variant{Version: version, Edit: one.edit, Cmdline: one.args}
 	if one.hangs {
+		if f.built.Target != target.AMD64 {
+			t.Skip("GRUB cannot arm the watchdog of QEMU's ARM machines")
+		}
 		v.Kernel = filepath.Join(t.TempDir(), "vmlinuz")
 		if err := variant.HangingKernel(f.built, v.Kernel); err != nil {
 			t.Fatal(err)

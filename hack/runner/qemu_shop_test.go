@@ -44,7 +44,7 @@ type shopMachine struct {
 func newShopMachine(t *testing.T, slower int, config string) *shopMachine {
 	t.Helper()
 	built := builtImage(t)
-	pace, err := vm.NewPace(t.Context(), slower)
+	pace, err := vm.NewPace(t.Context(), slower, built.Target)
 	must(t, err)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte(config)})
 	power(t, m)

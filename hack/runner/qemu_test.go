@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -18,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // bootLimit bounds one boot to Ready in emulation on a busy machine.
@@ -25,7 +27,7 @@ const bootLimit = 12 * time.Minute
 
 func newTestVM(t *testing.T, built *image.Output, o VMOptions) *VM {
 	t.Helper()
-	o.Name, o.Dir, o.DiskSize, o.Watchdog = "vm-1", t.TempDir(), 6<<30, true
+	o.Name, o.Dir, o.DiskSize, o.Watchdog = "vm-1", t.TempDir(), cmp.Or(o.DiskSize, 6<<30), true
 	if o.MemoryMiB == 0 {
 		o.MemoryMiB = 1024
 	}
@@ -57,7 +59,7 @@ func power(t *testing.T, m *VM) {
 func TestVMFirmware(t *testing.T) {
 	lane.Require(t, "vm")
 	built := builtImage(t)
-	for _, firmware := range []vm.Firmware{vm.BIOS, vm.UEFI} {
+	for _, firmware := range vm.Firmwares(built.Target) {
 		t.Run(string(firmware), func(t *testing.T) {
 			if firmware == vm.UEFI {
 				lane.Long(t, "images", "pkg/build")
@@ -65,7 +67,7 @@ func TestVMFirmware(t *testing.T) {
 			m := newTestVM(t, built, VMOptions{Firmware: firmware})
 			power(t, m)
 			check(within(t, bootLimit), t, m, built, m.o.Dir)
-			if firmware == vm.UEFI {
+			if firmware == vm.UEFI && built.Target == target.AMD64 { // only QEMU's PC has a keyboard
 				testCtrlAltDel(t, m)
 			}
 			if err := m.Stop(within(t, 3*time.Minute)); err != nil {
@@ -100,16 +102,16 @@ func testCtrlAltDel(t *testing.T, m *VM) {
 // journal to replay and nothing for e2fsck to mend.
 func checkDataClean(t *testing.T, m *VM) {
 	t.Helper()
-	data, ok := partition.Find(partition.Table(true), partition.Data)
+	data, ok := partition.Find(partition.Table(m.target == target.AMD64), partition.Data)
 	if !ok {
 		t.Fatal("no data partition in the table")
 	}
-	target := fmt.Sprintf("%s?offset=%d", m.Disk(), data.Start)
-	out, err := exec.Command("e2fsck", "-fn", target).CombinedOutput()
+	at := fmt.Sprintf("%s?offset=%d", m.Disk(), data.Start)
+	out, err := exec.Command("e2fsck", "-fn", at).CombinedOutput()
 	if err != nil {
 		t.Errorf("e2fsck -fn of the data partition: %v\n%s", err, out)
 	}
-	out, err = exec.Command("dumpe2fs", "-h", target).CombinedOutput()
+	out, err = exec.Command("dumpe2fs", "-h", at).CombinedOutput()
 	if err != nil || !strings.Contains(string(out), "Filesystem state:         clean") || strings.Contains(string(out), "needs_recovery") {
 		t.Errorf("the data partition was not unmounted in order: %v\n%s", err, out)
 	}

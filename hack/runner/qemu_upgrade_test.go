@@ -90,7 +90,7 @@ func (r *releases) add(t *testing.T, o *image.Output) *releasedir.Report {
 	t.Helper()
 	ctx := progress.NewContext(t.Context(), progress.New(t.Output()))
 	report, err := releasedir.Write(ctx, releasedir.Options{
-		Dir: r.dir, Target: "amd64", Info: o.Release, Boot: o.Boot, Root: o.Root, RootHash: o.RootHash, RootBlocks: o.RootBlocks,
+		Dir: r.dir, Target: o.Target.Name, Info: o.Release, Boot: o.Boot, Root: o.Root, RootHash: o.RootHash, RootBlocks: o.RootBlocks,
 		Channel: "stable", Keys: r.keys, Now: time.Now(),
 	})
 	if err != nil {
@@ -116,7 +116,7 @@ type upgrader struct {
 
 func newUpgrader(t *testing.T, built *image.Output, r *releases, firmware vm.Firmware) *upgrader {
 	t.Helper()
-	pace, err := vm.NewPace(t.Context(), upgradePace)
+	pace, err := vm.NewPace(t.Context(), upgradePace, built.Target)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,13 +171,13 @@ func (m *VM) says(t *testing.T, pattern string, from int, limit time.Duration) (
 	return line, next
 }
 
-// TestVMUpgrade brings version 2 to a machine that serves a page, by both firmwares, and goes back from it by command.
+// TestVMUpgrade brings version 2 to a machine that serves a page, by each firmware, and goes back from it by command.
 func TestVMUpgrade(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/upgrade", "pkg/boot/slot", "pkg/boot/bootloader")
 	built := builtImage(t)
 	r := newReleases(t, built, vary(t, built, variant.Variant{Version: "0.2.0"}))
-	for _, firmware := range []vm.Firmware{vm.BIOS, vm.UEFI} {
+	for _, firmware := range vm.Firmwares(built.Target) {
 		t.Run(string(firmware), func(t *testing.T) { testUpgrade(t, built, r, firmware) })
 	}
 }

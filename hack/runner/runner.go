@@ -60,11 +60,14 @@ func writeKubeconfig(ctx context.Context, m Machine, path string) error {
 }
 
 // Access waits until m hands out its kubeconfig, writes it into dir as
-// "kubeconfig" with a link to kubectl beside it, and returns a client.
+// "kubeconfig" with a link to kubectl beside it if the build has one, and returns a client.
 func Access(ctx context.Context, m Machine, built *image.Output, dir string) (*Cluster, error) {
 	path := filepath.Join(dir, "kubeconfig")
 	if err := writeKubeconfig(ctx, m, path); err != nil {
 		return nil, err
+	}
+	if built.KubeCtl == "" {
+		return Connect(path)
 	}
 	link := filepath.Join(dir, "kubectl")
 	if err := os.Remove(link); err != nil && !os.IsNotExist(err) {
@@ -78,13 +81,10 @@ func Access(ctx context.Context, m Machine, built *image.Output, dir string) (*C
 
 // seedConfig is the cloud-config of a demonstration machine, with extra merged
 // over it.
-func seedConfig(name, authorizedKey string, network *config.Network, extra []byte) ([]byte, error) {
-	c := config.Config{Hostname: name}
+func seedConfig(name, authorizedKey string, cairn config.Cairn, extra []byte) ([]byte, error) {
+	c := config.Config{Hostname: name, Cairn: cairn}
 	if authorizedKey != "" {
 		c.SSHAuthorizedKeys = []string{authorizedKey}
-	}
-	if network != nil {
-		c.Cairn.Network = *network
 	}
 	base, err := c.Marshal()
 	if err != nil {

@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // Pace makes the clocks of emulated machines run slower than real time, all by
@@ -19,13 +22,13 @@ type Pace struct {
 }
 
 // NewPace returns a pace at which factor seconds are one to the machines. By
-// KVM machines are fast and the pace is real time. The error says what to
-// install.
-func NewPace(ctx context.Context, factor int) (Pace, error) {
+// KVM machines are fast and the pace is real time, unless one is of a target
+// that KVM cannot run. The error says what to install.
+func NewPace(ctx context.Context, factor int, of ...target.Target) (Pace, error) {
 	if factor < 1 {
 		return Pace{}, fmt.Errorf("pace 1/%d: want a factor of 1 or more", factor)
 	}
-	if factor == 1 || KVM(ctx) {
+	if factor == 1 || KVM(ctx) && !slices.ContainsFunc(of, func(t target.Target) bool { return t != target.AMD64 }) {
 		return Pace{}, nil
 	}
 	// Preloaded into QEMU, faketime scales the host's clocks and timeouts. The

@@ -1,10 +1,11 @@
-// Package vm runs a disk image in QEMU as a PC with BIOS or UEFI. It offers the console, port forwards, a wire to other
+// Package vm runs a disk image in QEMU as a PC or an ARM machine. It offers the console, port forwards, a wire to other
 // machines, the power button, reset and a pulled plug. It uses KVM where a guest really runs with it, and reports which
 // of the two it used.
 package vm
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,23 +17,17 @@ import (
 	"strings"
 	"sync"
 	"time"
-)
 
-// Firmware is what the machine starts with.
-type Firmware string
-
-// The firmwares of a PC.
-const (
-	BIOS Firmware = "bios" // SeaBIOS
-	UEFI Firmware = "uefi" // OVMF, without Secure Boot
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // Config describes a machine.
 type Config struct {
-	Disk      string   // raw image; the guest writes to it unless Snapshot or ReadOnly
-	Firmware  Firmware // empty means BIOS
-	MemoryMiB int      // 0 means 2048
-	CPUs      int      // 0 means 2
+	Disk      string        // raw image; the guest writes to it unless Snapshot or ReadOnly
+	Firmware  Firmware      // empty means the first of Firmwares
+	Target    target.Target // the zero value means amd64
+	MemoryMiB int           // 0 means 2048
+	CPUs      int           // 0 means 2
 	// Forward maps TCP ports of the host's loopback address to the guest's.
 	Forward map[int]int
 	// Wire, unless it is nil, is what a second network card with the hardware
@@ -86,12 +81,14 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	m := &Machine{KVM: KVM(ctx), dir: dir, console: newConsole(c.Console), done: make(chan struct{})}
-	args, err := c.arguments(dir, m.KVM)
+	c.Target, c.MemoryMiB, c.CPUs = cmp.Or(c.Target, target.AMD64), cmp.Or(c.MemoryMiB, 2048), cmp.Or(c.CPUs, 2)
+	c.Firmware = cmp.Or(c.Firmware, Firmwares(c.Target)[0])
+	m := &Machine{KVM: c.Target == target.AMD64 && KVM(ctx), dir: dir, console: newConsole(c.Console), done: make(chan struct{})}
+	h, err := c.hardware(dir, m.KVM)
 	if err != nil {
 		return nil, fmt.Errorf("start machine: %w", err)
 	}
-	m.cmd = exec.CommandContext(ctx, program, args...)
+	m.cmd = exec.CommandContext(ctx, h.program, c.arguments(h, dir, m.KVM)...)
 	m.cmd.Stdin, m.cmd.Stdout, m.cmd.Stderr = c.Input, m.console, &m.stderr
 	m.cmd.WaitDelay = 5 * time.Second // Input may never end
 	if own := c.Pace.environment(); len(own) > 0 {
@@ -108,7 +105,7 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 	m.PowerOn = time.Now()
 	m.console.start = m.PowerOn
 	if err := m.cmd.Start(); err != nil {
-		return nil, fmt.Errorf("start machine: %w (install qemu-system-x86)", err)
+		return nil, fmt.Errorf("start machine: %w (run ./build.sh deps all)", err)
 	}
 	go m.wait()
 	return m, nil
@@ -175,58 +172,38 @@ func (m *Machine) Quit(ctx context.Context) error {
 }
 
 // arguments is QEMU's command line.
-func (c Config) arguments(dir string, kvm bool) ([]string, error) {
-	memory, cpus := c.MemoryMiB, c.CPUs
-	if memory == 0 {
-		memory = 2048
-	}
-	if cpus == 0 {
-		cpus = 2
-	}
-	args := []string{
-		"-nodefaults", "-no-user-config", "-display", "none", "-machine", "q35",
-		"-m", fmt.Sprint(memory), "-smp", fmt.Sprint(cpus),
+func (c Config) arguments(h hardware, dir string, kvm bool) []string {
+	// Translated, Kubernetes fills the default buffer of 1 GiB, and QEMU would translate it again.
+	accel := map[bool]string{true: "kvm", false: "tcg,thread=multi,tb-size=2048"}[kvm]
+	args := append(h.args, "-nodefaults", "-no-user-config", "-display", "none", "-accel", accel,
 		"-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console",
-		"-qmp", "unix:" + filepath.Join(dir, "qmp") + ",server=on,wait=off",
-		"-device", "virtio-rng-pci",
-	}
-	if kvm {
-		args = append(args, "-accel", "kvm", "-cpu", "host")
-	} else {
-		// Translated, Kubernetes fills the default buffer of 1 GiB, and QEMU would translate it again.
-		args = append(args, "-accel", "tcg,thread=multi,tb-size=2048", "-cpu", emulatedCPU)
-	}
-	if c.Firmware == UEFI {
-		firmware, err := uefi(dir)
-		if err != nil {
-			return nil, err
-		}
-		args = append(args, firmware...)
-	}
+		"-qmp", "unix:"+filepath.Join(dir, "qmp")+",server=on,wait=off")
 	if c.Disk != "" {
 		// writethrough: what the guest was told is written is in the
 		// image, so killing QEMU is a fair power cut.
-		drive := "if=none,id=disk,format=raw,cache=writethrough,file=" + strings.ReplaceAll(c.Disk, ",", ",,")
+		drive := "id=disk,format=raw,cache=writethrough,file=" + strings.ReplaceAll(c.Disk, ",", ",,")
 		if c.Snapshot {
 			drive += ",snapshot=on"
 		}
 		if c.ReadOnly {
 			drive += ",readonly=on"
 		}
-		args = append(args, "-drive", drive, "-device", "virtio-blk-pci,drive=disk,bootindex=1")
+		if h.disk == "" {
+			args = append(args, "-drive", "if=sd,"+drive)
+		} else {
+			args = append(args, "-drive", "if=none,"+drive, "-device", h.disk+",drive=disk")
+		}
 	}
-	args = append(args, "-netdev", "user,id=net"+c.forwards(), "-device", "virtio-net-pci,netdev=net,romfile=")
+	args = append(args, "-netdev", "user,id=net"+c.forwards(), "-device", h.network+",netdev=net")
 	if c.Wire != nil {
-		args = append(args, "-netdev", fmt.Sprintf("socket,id=wire,fd=%d", wireFD), "-device", "virtio-net-pci,netdev=wire,romfile=,mac="+c.MAC)
+		args = append(args, "-netdev", fmt.Sprintf("socket,id=wire,fd=%d", wireFD), "-device", h.network+",netdev=wire,mac="+c.MAC)
 	}
-	if c.Watchdog {
-		args = append(args, "-device", "i6300esb", "-action", "watchdog=reset", "-global", "ICH9-LPC.noreboot=off")
-	}
+	args = append(args, h.watchdog...)
 	if c.NoReboot {
 		args = append(args, "-no-reboot")
 	}
 	args = append(args, c.Pace.arguments()...)
-	return append(args, c.Args...), nil
+	return append(args, c.Args...)
 }
 
 func (c Config) forwards() string {

@@ -1,4 +1,4 @@
-// Package selector models GRUB with images/<target>/grub.cfg: given a disk's
+// Package selector models GRUB with images/grub.cfg: given a disk's
 // files, it returns the slot that GRUB starts, what it writes back and what it prints.
 //
 // It is for tests that boot very many disks: those of package bootloader and the

@@ -1,0 +1,99 @@
+package vm
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/build/disk"
+	"github.com/cairn-os/cairn/pkg/build/target"
+)
+
+// Firmware is what the machine starts with.
+type Firmware string
+
+// The firmwares.
+const (
+	BIOS  Firmware = "bios"   // SeaBIOS
+	UEFI  Firmware = "uefi"   // EDK II, without Secure Boot
+	UBoot Firmware = "u-boot" // the build machine's, for QEMU
+	// RaspberryPi is a Pi 3 B with 1 GiB, which starts the image's own U-Boot: QEMU cannot run the firmware before that. The
+	// size of its disk must be a power of two. It has no power button, and resets at once when its watchdog is armed.
+	RaspberryPi Firmware = "raspberry-pi"
+)
+
+// Firmwares returns those of a target's virtual machines, the usual one first.
+func Firmwares(t target.Target) []Firmware {
+	switch t {
+	case target.ARM64:
+		return []Firmware{UBoot, UEFI}
+	case target.ARMv7:
+		return []Firmware{UBoot}
+	}
+	return []Firmware{BIOS, UEFI}
+}
+
+// hardware is one of QEMU's machines.
+type hardware struct {
+	program        string
+	args, watchdog []string // options
+	disk, network  string   // devices; no disk means the slot for an SD card
+}
+
+// hardware returns the machine for c's target and firmware. It puts the firmware's files into dir.
+func (c Config) hardware(dir string, kvm bool) (hardware, error) {
+	if c.Target == target.ARM64 && c.Firmware == RaspberryPi {
+		return c.raspberryPi(dir)
+	}
+	if !slices.Contains(Firmwares(c.Target), c.Firmware) {
+		return hardware{}, fmt.Errorf("firmware %q: for %s want one of %v", c.Firmware, c.Target.Name, Firmwares(c.Target))
+	}
+	h := hardware{
+		program: program, disk: "virtio-blk-pci,bootindex=1", network: "virtio-net-pci,romfile=",
+		args: []string{"-m", fmt.Sprint(c.MemoryMiB), "-smp", fmt.Sprint(c.CPUs), "-device", "virtio-rng-pci"},
+	}
+	if c.Watchdog {
+		h.watchdog = []string{"-device", "i6300esb", "-action", "watchdog=reset"}
+	}
+	switch c.Target {
+	case target.ARM64:
+		machine, firmware := "virt", "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd"
+		if c.Firmware == UBoot { // only without ACPI does the device tree have the power button
+			machine, firmware = "virt,acpi=off", "/usr/lib/u-boot/qemu_arm64/u-boot.bin"
+		}
+		h.program, h.args = "qemu-system-aarch64", append(h.args, "-machine", machine, "-cpu", "cortex-a72", "-bios", firmware)
+		return h, nil
+	case target.ARMv7:
+		h.program, h.args = "qemu-system-arm", append(h.args, "-machine", "virt", "-cpu", "cortex-a15", "-bios", "/usr/lib/u-boot/qemu_arm/u-boot.bin")
+		return h, nil
+	}
+	h.args = append(h.args, "-machine", "q35", "-cpu", map[bool]string{true: "host", false: emulatedCPU}[kvm])
+	if c.Watchdog {
+		h.args = append(h.args, "-global", "ICH9-LPC.noreboot=off")
+	}
+	if c.Firmware != UEFI {
+		return h, nil
+	}
+	firmware, err := uefi(dir)
+	h.args = append(h.args, firmware...)
+	return h, err
+}
+
+// raspberryPi does what the firmware would: it loads U-Boot and the device tree from the card.
+func (c Config) raspberryPi(dir string) (hardware, error) {
+	// The first serial port leads to the Bluetooth chip.
+	h := hardware{program: "qemu-system-aarch64", args: []string{"-machine", "raspi3b", "-serial", "null"}, network: "usb-net"}
+	for option, name := range map[string]string{"-kernel": "u-boot.bin", "-dtb": "bcm2837-rpi-3-b.dtb"} {
+		data, err := disk.ReadFile(c.Disk, partition.System, name)
+		if err == nil {
+			err = os.WriteFile(filepath.Join(dir, name), data, 0o600)
+		}
+		if err != nil {
+			return h, err
+		}
+		h.args = append(h.args, option, filepath.Join(dir, name))
+	}
+	return h, nil
+}
