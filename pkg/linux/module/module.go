@@ -48,7 +48,19 @@ func Open(root, release string) (*Loader, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open modules: %w", err)
 	}
-	return &Loader{aliases, prober.Probe}, nil
+	cmdline, _ := os.ReadFile(filepath.Join(root, "proc/cmdline")) // without one there are no parameters
+	return &Loader{aliases, func(name, params string) error { return prober.Probe(name, parameters(string(cmdline), name)+params) }}, nil
+}
+
+// parameters returns what a kernel command line has for a module as module.name=value. As modprobe(8) says, the kernel
+// applies these only to what is built in.
+func parameters(cmdline, module string) (all string) {
+	for word := range strings.FieldsSeq(cmdline) {
+		if name, parameter, ok := strings.Cut(word, "."); ok && strings.ReplaceAll(name, "-", "_") == strings.ReplaceAll(module, "-", "_") {
+			all += parameter + " "
+		}
+	}
+	return all
 }
 
 // Load loads a module. spec is "name" or "name param=value ...", as in the configuration.

@@ -136,3 +136,9 @@ func TestOpen(t *testing.T) {
 		t.Error("Load of an unknown module succeeded")
 	}
 }
+
+func TestParameters(t *testing.T) {
+	if got := parameters("panic=10 ftdi-sio.a=1.5 ftdi.b=2 ftdi_sio.c\n", "ftdi_sio"); got != "a=1.5 c " {
+		t.Errorf("parameters() = %q; want a and c", got)
+	}
+}
