@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -96,18 +95,15 @@ func TestBoardCard(t *testing.T) {
 		return data
 	}
 	read(system, built.Target.EFI, "cairn: starting slot")
-	if env := read(system, "uboot.env", "\x00bootcmd="); len(env) != 0x4000 || binary.LittleEndian.Uint32(env) != crc32.ChecksumIEEE(env[4:]) {
-		t.Error("U-Boot would refuse uboot.env")
-	}
 	manual, err := os.ReadFile(filepath.Join(built.Tree, "usr/share/doc/cairn/boards.md"))
 	must(t, err)
 	rows := regexp.MustCompile(`(?m)^\| Pi (.*?) +\| `+built.Target.Name).FindAllStringSubmatch(string(manual), -1)
 	if len(rows) == 0 {
 		t.Fatal("the manual names no board")
 	}
-	bits, cpu := "1", "cpu=armv8"
+	bits, loader := "1", "BOOTAA64.EFI"
 	if built.Target == target.ARMv7 {
-		bits, cpu = "0", "cpu=armv7"
+		bits, loader = "0", "BOOTARM.EFI"
 	}
 	for _, row := range rows {
 		b, known := raspberryPis[row[1]]
@@ -116,9 +112,13 @@ func TestBoardCard(t *testing.T) {
 			t.Fatalf("Pi %s: %+v reads %v", row[1], b, settings)
 		}
 		for name := range strings.FieldsSeq(b.firmware) {
-			read(system, name, map[string]string{".elf": b.model + "\x00"}[filepath.Ext(name)]) // the firmware knows the board
+			data := read(system, name, map[string]string{".elf": b.model + "\x00"}[filepath.Ext(name)]) // the firmware knows the board
+			if old := regexp.MustCompile(`VC_BUILD_ID_TIME: \w+ +\d+ 202[0-5]`).Find(data); old != nil {
+				t.Errorf("%s may be too old for today's EEPROMs: %s", name, old)
+			}
 		}
-		read(system, settings["kernel"], cpu)
+		read(system, settings["kernel"], loader)
+		read(system, settings["kernel"], "bootdelay=-2\x00bootcmd=")
 		read(system, cmp.Or(settings["device_tree"], b.tree), "raspberrypi,"+b.compatible+"\x00")
 		read(boot, "dtb/Raspberry Pi "+b.model+".dtb", "raspberrypi,"+b.compatible+"\x00")
 		read(boot, "sha256sums", b.model+".dtb\n")

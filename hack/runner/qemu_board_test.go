@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -111,9 +112,12 @@ func TestBoardRaspberryPi(t *testing.T) {
 	for range 2 { // the first boot changes the partition table
 		power(t, m)
 		expect(t, m, "the device tree is the slot's, for Raspberry Pi 3 Model B", "services started")
+		if line, ok := m.Console().Find(regexp.MustCompile("Hit any key")); ok {
+			t.Errorf("U-Boot says %q", line.Text)
+		}
 		t.Logf("services started %.0f s after power-on", time.Since(m.PowerOn()).Seconds())
 		t.Log(shows(t, m, "cairnctl status", `Board +Raspberry Pi 3 Model B`))
-		shows(t, m, "cat /proc/consoles /proc/fb", `(?s)ttyS1.*tty0.*\n0 `)
+		shows(t, m, "cat /proc/consoles /sys/class/vtconsole/*/name", `(?s)ttyS1.*tty0.*frame buffer`)
 		must(t, m.Kill())
 		if !bytes.Equal(firstSector(t, m.Disk()), firstSector(t, built.Disk)) {
 			t.Fatal("the boot changed the MBR, by which the Pi's ROM finds the firmware")

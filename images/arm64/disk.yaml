@@ -3,25 +3,18 @@
 
 # See ../amd64/disk.yaml. No console is named: each board has another serial
 # port, and the kernel takes the firmware's, and the screen. cma: the Pi's device
-# trees would reserve 64 MiB for graphics.
+# trees would reserve 64 MiB for graphics. brcmfmac: wpa_supplicant does the
+# handshake, because the radio's own fails with many access points
+# (raspberrypi/linux#4976).
 cmdline: >-
-  panic=10 cma=16M
+  panic=10 cma=16M brcmfmac.feature_disable=0x282000
   reserve_mem=256K:64M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1
 
 raspberry_pi:
-  packages: [raspi-firmware, u-boot-rpi, dosfstools-, dpkg-]
-  # Files of these packages, by their names on CAIRN_SYS.
-  files:
-    bootcode.bin: usr/lib/raspi-firmware/bootcode.bin # Pi 3, Zero 2 W
-    start.elf: usr/lib/raspi-firmware/start.elf
-    fixup.dat: usr/lib/raspi-firmware/fixup.dat
-    start4.elf: usr/lib/raspi-firmware/start4.elf # Pi 4, 400, CM4
-    fixup4.dat: usr/lib/raspi-firmware/fixup4.dat
-    u-boot.bin: usr/lib/u-boot/rpi_arm64/u-boot.bin
-    licenses/firmware.txt: usr/share/doc/raspi-firmware/copyright
-    licenses/u-boot.txt: usr/share/doc/u-boot-rpi/copyright
+  firmware: [bootcode.bin, start.elf, fixup.dat, start4.elf, fixup4.dat]
+  u_boot: rpi_arm64
   # The kernel's device trees, by the firmware's names of the boards.
   boards:
     Raspberry Pi 3 Model A Plus: broadcom/bcm2837-rpi-3-a-plus.dtb

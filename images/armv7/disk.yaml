@@ -8,13 +8,7 @@ cmdline: >-
   ramoops.ecc=1
 
 raspberry_pi:
-  packages: [raspi-firmware, u-boot-rpi, dosfstools-, dpkg-]
-  files:
-    bootcode.bin: usr/lib/raspi-firmware/bootcode.bin
-    start.elf: usr/lib/raspi-firmware/start.elf
-    fixup.dat: usr/lib/raspi-firmware/fixup.dat
-    u-boot.bin: usr/lib/u-boot/rpi_2/u-boot.bin
-    licenses/firmware.txt: usr/share/doc/raspi-firmware/copyright
-    licenses/u-boot.txt: usr/share/doc/u-boot-rpi/copyright
+  firmware: [bootcode.bin, start.elf, fixup.dat]
+  u_boot: rpi_2
   boards:
     Raspberry Pi 2 Model B: bcm2836-rpi-2-b.dtb

@@ -54,7 +54,7 @@ var checks = map[string]func(string) string{
 		return unless(len(v) >= 1 && len(v) <= 32, "want the name of a network, of 1 to 32 bytes")
 	},
 	"passphrase": matches(`^([ -~]{8,63}|[0-9A-Fa-f]{64})$`, "want 8 to 63 ASCII characters, or 64 hexadecimal digits"),
-	"country":    matches(`^[A-Z]{2}$`, "want a country's two capital letters, such as DE"),
+	"country":    country,
 	"zram":       matches(`^([1-9]?[0-9]|1[0-9][0-9]|200)%$`, "want a share of the memory from 0% to 200%"),
 	"endpoint":   endpoint,
 

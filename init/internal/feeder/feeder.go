@@ -20,7 +20,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/watchdog"
 )
 
-// Timeout is how long the machine runs without being fed, if the hardware can count that far.
+// Timeout is how long the machine runs without being fed, if the hardware can count that far. The Raspberry Pi's
+// driver takes it modulo 16 s and feeds the hardware every 8 s, so the remainder must be well above 8 s.
 const Timeout = time.Minute
 
 // fds is the folder of a process's open files.

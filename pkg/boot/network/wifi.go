@@ -17,7 +17,7 @@ const Radio = "wlan0"
 // written in hexadecimal, so that no character needs quoting.
 func SupplicantConfig(networks []config.WiFi, country string) (string, error) {
 	var b strings.Builder
-	b.WriteString("ctrl_interface=/run/wpa_supplicant\np2p_disabled=1\n")
+	b.WriteString("ctrl_interface=/run/wpa_supplicant\np2p_disabled=1\npmf=1\n")
 	if country != "" {
 		fmt.Fprintf(&b, "country=%s\n", country)
 	}

@@ -86,6 +86,7 @@ func (a *Archive) configure(ctx context.Context) error {
 	for name, text := range map[string]string{
 		"sources.list": m.sourcesList(a.arch),
 		"apt.conf":     a.config(),
+		"preferences":  "Package: *\nPin: release n=" + sourceSuite + "\nPin-Priority: 1\n", // only what is asked for as NAME/sid
 		"status":       "",
 	} {
 		if err := replaceFile(a.path(name), text); err != nil {
@@ -136,7 +137,7 @@ func (a *Archive) config() string {
 		`Dir::Cache::pkgcache "";`, // depends on the status file, which Resolve varies
 		fmt.Sprintf(`Dir::Etc::sourcelist %q;`, a.path("sources.list")),
 		`Dir::Etc::sourceparts "/dev/null";`,
-		`Dir::Etc::preferences "/dev/null";`,
+		fmt.Sprintf(`Dir::Etc::preferences %q;`, a.path("preferences")),
 		`Dir::Etc::preferencesparts "/dev/null";`,
 		`Debug::NoLocking "true";`, // only update writes, under our own lock
 		"",

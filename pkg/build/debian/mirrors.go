@@ -91,6 +91,9 @@ func (m mirrors) sourcesList(arch string) string {
 	deb(m.main, Suite, "main non-free-firmware")
 	deb(m.main, Suite+"-updates", "main non-free-firmware")
 	deb(m.security, Suite+"-security", "main non-free-firmware")
+	if arch != "amd64" { // for the Raspberry Pi
+		deb(m.main, sourceSuite, "non-free-firmware")
+	}
 	fmt.Fprintf(&b, "deb-src [signed-by=%s targets=Sources] %s %s main\n", keyring, m.main, sourceSuite)
 	return b.String()
 }

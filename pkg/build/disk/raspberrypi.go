@@ -1,9 +1,9 @@
 package disk
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
-	"hash/crc32"
 	"maps"
 	"os"
 	"path"
@@ -14,19 +14,23 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 )
 
+// PiPackages are Debian's packages for the Pi. The firmware comes from Debian unstable: that of Debian 13 finds no partition
+// of a GPT on a Pi 4 with an EEPROM from 2025 or later (raspberrypi/rpi-eeprom#668).
+var PiPackages = []string{"raspi-firmware/sid", "dosfstools-", "u-boot-rpi"}
+
 // RaspberryPi is the part of a Recipe that lets a Raspberry Pi start GRUB.
 type RaspberryPi struct {
-	Packages []string          `yaml:"packages"` // Debian's, with the firmware and U-Boot
-	Files    map[string]string `yaml:"files"`    // name on CAIRN_SYS → file of the packages
+	Firmware []string          `yaml:"firmware"` // files of raspi-firmware
+	UBoot    string            `yaml:"u_boot"`   // which of the builds in u-boot-rpi
 	Boards   map[string]string `yaml:"boards"`   // the firmware's name of a model → the kernel's device tree
 }
 
 // PiSources are the paths that the files of a RaspberryPi come from.
 type PiSources struct {
-	Packages    string // the unpacked packages
+	Packages    string // PiPackages, unpacked
 	DeviceTrees string // the kernel's folder
 	Config      string // config.txt
-	UBoot       string // U-Boot's environment: lines of name=value, and comments
+	Environment string // U-Boot's environment: lines of name=value, and comments
 }
 
 // Files are contents by slash-separated path.
@@ -42,9 +46,14 @@ func (f Files) sorted() (list []fatFile) {
 // Read returns Spec.Firmware and Spec.DeviceTrees. Both have each device tree: U-Boot runs with the firmware's copy, and
 // the kernel with its slot's.
 func (r RaspberryPi) Read(from PiSources) (firmware, deviceTrees Files, err error) {
-	paths := map[string]string{"config.txt": from.Config, "uboot.env": from.UBoot}
-	for name, file := range r.Files {
-		paths[name] = filepath.Join(from.Packages, file)
+	paths := map[string]string{
+		"config.txt":            from.Config,
+		"u-boot.bin":            filepath.Join(from.Packages, "usr/lib/u-boot", r.UBoot, "u-boot.bin"),
+		"licenses/u-boot.txt":   filepath.Join(from.Packages, "usr/share/doc/u-boot-rpi/copyright"),
+		"licenses/firmware.txt": filepath.Join(from.Packages, "usr/share/doc/raspi-firmware/copyright"),
+	}
+	for _, name := range r.Firmware {
+		paths[name] = filepath.Join(from.Packages, "usr/lib/raspi-firmware", name)
 	}
 	for _, file := range r.Boards {
 		paths[path.Base(file)] = filepath.Join(from.DeviceTrees, file)
@@ -58,26 +67,32 @@ func (r RaspberryPi) Read(from PiSources) (firmware, deviceTrees Files, err erro
 	for model, file := range r.Boards {
 		deviceTrees["dtb/"+model+".dtb"] = firmware[path.Base(file)]
 	}
-	if firmware["uboot.env"], err = uBootEnvironment(string(firmware["uboot.env"])); err != nil {
-		return nil, nil, fmt.Errorf("%s: %w", from.UBoot, err)
-	}
-	return firmware, deviceTrees, nil
+	return firmware, deviceTrees, setEnvironment(firmware["u-boot.bin"], from.Environment)
 }
 
-// uBootEnvironment encodes variables as U-Boot's mkenvimage(1) does: a CRC-32, then strings that end with a zero.
-func uBootEnvironment(text string) ([]byte, error) {
-	const size = 0x4000 - crc32.Size // CONFIG_ENV_SIZE of the Pi's U-Boot
-	var data []byte
-	for i, line := range strings.Split(text, "\n") {
+// setEnvironment replaces the environment that is compiled into U-Boot: strings that end with a zero, then an empty one.
+// A file uboot.env would not do. U-Boot looks for it only on the first MMC controller, and on a Pi 4 that is the radio's.
+func setEnvironment(uBoot []byte, file string) error {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	first := []byte("bootcmd=")
+	if n := bytes.Count(uBoot, first); n != 1 {
+		return fmt.Errorf("u-boot.bin has %d environments; want 1", n)
+	}
+	room, _, _ := bytes.Cut(uBoot[bytes.Index(uBoot, first):], []byte{0, 0})
+	clear(room)
+	for i, line := range strings.Split(string(text), "\n") {
 		if line == "" || line[0] == '#' {
 			continue
 		}
-		if data = append(data, line+"\x00"...); !strings.Contains(line, "=") || len(data) >= size {
-			return nil, fmt.Errorf("line %d: want name=value, and less than %d bytes in all", i+1, size)
+		if !strings.Contains(line, "=") || len(line) >= len(room) {
+			return fmt.Errorf("%s:%d: want name=value in the %d bytes that are left", file, i+1, len(room))
 		}
+		room = room[copy(room, line)+1:]
 	}
-	data = append(data, make([]byte, size-len(data))...)
-	return append(binary.LittleEndian.AppendUint32(nil, crc32.ChecksumIEEE(data)), data...), nil
+	return nil
 }
 
 // writeHybridMBR lists CAIRN_SYS in the MBR, too: the ROM of a Pi 3 or older knows no GPT. The second entry tells all

@@ -186,9 +186,9 @@ func (b *Builder) disk(ctx context.Context, recipe disk.Recipe, p *parts, ramdis
 		RootImage: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
 		Version: b.o.Version, Epoch: time.Unix(p.release.BuildTime, 0), Tools: trees.Tools,
 	}
-	pi := disk.PiSources{DeviceTrees: p.kernel.DeviceTrees, Config: b.recipe(t.Name, "config.txt"), UBoot: b.recipe(t.Family, "uboot.txt")}
+	pi := disk.PiSources{DeviceTrees: p.kernel.DeviceTrees, Config: b.recipe(t.Name, "config.txt"), Environment: b.recipe(t.Family, "uboot.txt")}
 	if recipe.RaspberryPi != nil {
-		if pi.Packages, p.firmware, err = b.archive.Tree(ctx, recipe.RaspberryPi.Packages...); err != nil {
+		if pi.Packages, p.firmware, err = b.archive.Tree(ctx, disk.PiPackages...); err != nil {
 			return "", "", err
 		}
 		if spec.Firmware, spec.DeviceTrees, err = recipe.RaspberryPi.Read(pi); err != nil {
