@@ -333,13 +333,18 @@ func testAudit(t *testing.T, client kubernetes.Interface, o Options) {
 	}
 }
 
-func testExpiryMetric(t *testing.T, client kubernetes.Interface) {
-	var data []byte
+func serverMetrics(t *testing.T, client kubernetes.Interface) (data []byte) {
+	t.Helper()
 	eventually(t, 10*time.Second, "the server's metrics", func() bool { // a renewed certificate closes the connection
 		var err error
 		data, err = client.Discovery().RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
 		return err == nil
 	})
+	return data
+}
+
+func testExpiryMetric(t *testing.T, client kubernetes.Interface) {
+	data := serverMetrics(t, client)
 	for _, name := range []string{pki.APIServer, pki.KubeletClient, pki.ServerCA} {
 		if !strings.Contains(string(data), fmt.Sprintf("cairn_certificate_expiry_seconds{name=%q} ", name)) {
 			t.Errorf("no metric of %s", name)
@@ -458,10 +463,7 @@ func testLeadership(t *testing.T, client *kubernetes.Clientset, working func() s
 // goroutines is how many the server's process has.
 func goroutines(t *testing.T, client *kubernetes.Clientset) int {
 	t.Helper()
-	data, err := client.Discovery().RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
+	data := serverMetrics(t, client)
 	_, after, _ := strings.Cut(string(data), "\ngo_goroutines ")
 	text, _, _ := strings.Cut(after, "\n")
 	n, err := strconv.Atoi(text)

@@ -286,9 +286,8 @@ func awaitRotation(t *testing.T, control *controlapi.Client, client kubernetes.I
 
 func checkStageMetric(t *testing.T, client kubernetes.Interface) {
 	t.Helper()
-	data, err := client.(*kubernetes.Clientset).Discovery().RESTClient().Get().AbsPath("/metrics").DoRaw(t.Context())
-	if err != nil || !strings.Contains(string(data), "\ncairn_rotation_stage ") {
-		t.Errorf("no metric of the stage: %v", err)
+	if !strings.Contains(string(serverMetrics(t, client)), "\ncairn_rotation_stage ") {
+		t.Error("no metric of the stage")
 	}
 }
 
