@@ -29,7 +29,7 @@ packages=(
 	e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev libfaketime liblz4-dev libseccomp-dev libsqlite3-dev
 	libssl-dev libtool libuv1-dev mtools nftables ovmf pkg-config qemu-system-x86 qemu-utils seabios xz-utils zstd
 )
-case " $* " in *[\ =]arm* | *" all "* | " test "*) packages+=( # for ARM
+case " $* " in *" arm"* | *" all "* | " test "*) packages+=( # for ARM
 	bsdextrautils gcc-{aarch64-linux-gnu,arm-linux-gnueabihf} libc6-dev-{arm64,armhf}-cross qemu-{efi-aarch64,system-arm} u-boot-qemu
 ) ;; esac
 

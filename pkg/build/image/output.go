@@ -49,7 +49,7 @@ func Load(dir string) (*Output, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w (run ./build.sh image first)", err)
 	}
-	var o Output
+	o := Output{Target: target.AMD64} // older builds name none
 	if err := json.Unmarshal(text, &o); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
