@@ -67,14 +67,10 @@ func (w *wifi) run(ctx context.Context) error {
 }
 
 func awaitRadio(ctx context.Context) error {
-	for {
-		if _, err := os.Stat("/sys/class/net/" + network.Radio); err == nil {
-			return nil
-		}
-		if err := retry.Pause(ctx, time.Second); err != nil {
-			return err
-		}
-	}
+	return retry.Poll(ctx, time.Second, func(context.Context) bool {
+		_, err := os.Stat("/sys/class/net/" + network.Radio)
+		return err == nil
+	})
 }
 
 // Write takes wpa_supplicant's output, which comes in whole lines.

@@ -40,7 +40,7 @@ type route struct {
 const (
 	staticMetric = 100
 	dhcpMetric   = 1000
-	radioMetric  = 2000 // added
+	radioMetric  = 2000 // is added to either for the radio
 )
 
 // defaultPlan is for wired interfaces if the configuration names none.

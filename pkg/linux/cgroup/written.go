@@ -16,7 +16,9 @@ func Written(sys string) map[string]int64 {
 	groups := map[string]string{"pods": "kubepods"}
 	entries, _ := os.ReadDir(filepath.Join(root, "cairn")) // none without cgroup v2
 	for _, e := range entries {
-		groups[e.Name()] = filepath.Join("cairn", e.Name())
+		if e.IsDir() {
+			groups[e.Name()] = filepath.Join("cairn", e.Name())
+		}
 	}
 	var sum int64
 	for name, dir := range groups {

@@ -6,7 +6,7 @@ import (
 )
 
 // raspberryPi arms the watchdog of a Raspberry Pi as drivers/watchdog/bcm2835_wdt.c does. It counts 16 seconds at most,
-// not Timeout; the kernel reaches its driver in about three.
+// not Timeout; the kernel must reach its driver in that time.
 func raspberryPi(d device) (Recipe, error) {
 	const (
 		control, counter = 0x1c, 0x24
