@@ -77,8 +77,15 @@ func Build(ctx context.Context, archive *debian.Archive, c *cache.Cache, o Optio
 	key := cache.NewKey("kernel")
 	key.String(recipe, o.Target.Name, source.SHA256, merged(options))
 	key.String(tools...)
+	modules := ""
+	if o.Target.Family != "" {
+		modules = filepath.Join(o.Fragments, o.Target.Family)
+		if err := key.Tree(modules); err != nil {
+			return Kernel{}, fmt.Errorf("build kernel: %w", err)
+		}
+	}
 	dir, err := c.Get(ctx, key, func(ctx context.Context, dir string) error {
-		b := builder{target: o.Target, options: options, out: dir, src: filepath.Join(dir, "src")}
+		b := builder{target: o.Target, options: options, modules: modules, out: dir, src: filepath.Join(dir, "src")}
 		return b.build(ctx, filepath.Join(tree, "usr/src", sourcePackage+".tar.xz"))
 	})
 	if err != nil {
@@ -133,6 +140,7 @@ func open(dir string, source debian.Package) (Kernel, error) {
 type builder struct {
 	target  target.Target
 	options []Option
+	modules string // the folder with Cairn's own modules and their Kbuild file; empty for none
 	out     string
 	src     string
 	built   time.Time // the source's own date: the only time in the output
@@ -140,6 +148,9 @@ type builder struct {
 
 func (b *builder) build(ctx context.Context, tarball string) (err error) {
 	if err := b.unpack(ctx, tarball); err != nil {
+		return err
+	}
+	if err := b.addModules(); err != nil {
 		return err
 	}
 	if err := b.configure(ctx); err != nil {
@@ -170,6 +181,19 @@ func (b *builder) unpack(ctx context.Context, tarball string) (err error) {
 	}
 	b.built = info.ModTime().UTC()
 	return nil
+}
+
+// addModules makes b.modules a folder of the kernel's drivers.
+func (b *builder) addModules() error {
+	if b.modules == "" {
+		return nil
+	}
+	makefile, err := os.OpenFile(filepath.Join(b.src, "drivers/Makefile"), os.O_WRONLY|os.O_APPEND, 0)
+	if err != nil {
+		return err
+	}
+	_, err = makefile.WriteString("obj-m += cairn/\n")
+	return errors.Join(err, makefile.Close(), os.CopyFS(filepath.Join(b.src, "drivers/cairn"), os.DirFS(b.modules)))
 }
 
 // configure makes .config from nothing but the options, and insists that
