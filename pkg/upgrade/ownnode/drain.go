@@ -128,8 +128,9 @@ func (d *drain) step(ctx context.Context) (done bool, err error) {
 			continue
 		}
 		err := d.evict(ctx, p)
-		d.why[p.Metadata.UID] = ""
-		if err != nil && ctx.Err() == nil {
+		if err == nil {
+			delete(d.why, p.Metadata.UID)
+		} else if ctx.Err() == nil { // a request that the limit cut short leaves the last reason standing
 			d.why[p.Metadata.UID] = err.Error()
 		}
 	}
