@@ -3,6 +3,7 @@
 package nodewatch
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -128,7 +129,8 @@ func watchOnce(ctx context.Context, opt Options, l limits) error {
 		return err
 	}
 	defer body.Close()
-	return follow(body, opt)
+	// A server may answer our giving up with an orderly end, and net/http may deliver that in place of the timeout.
+	return cmp.Or(follow(body, opt), watching.Err())
 }
 
 func get(ctx context.Context, client *http.Client, server *url.URL, query url.Values) (io.ReadCloser, error) {
