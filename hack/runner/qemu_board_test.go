@@ -24,7 +24,10 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
+	"github.com/cairn-os/cairn/pkg/boot/firmware"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
+	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
@@ -102,14 +105,29 @@ func TestBoardWiFi(t *testing.T) {
 	shows(t, m, "grep SwapTotal /proc/meminfo", `\b[45]\d{5} kB`)
 }
 
-// TestBoardRaspberryPi boots the card in a Pi 3, from U-Boot on.
+// TestBoardRaspberryPi boots the card in a Pi 3, from U-Boot on, and updates its firmware. Each boot ends with a power cut.
 func TestBoardRaspberryPi(t *testing.T) {
 	built := armImage(t)
 	if built.Target != target.ARM64 {
 		t.Skip("U-Boot cannot read the card of QEMU's Pi 2")
 	}
 	m := newTestVM(t, built, VMOptions{Firmware: vm.RaspberryPi, DiskSize: 8 << 30, Config: []byte("cairn: {" + idleAgent + "}")})
-	for range 2 { // the first boot changes the partition table
+	const old = "0ld0ld0"
+	id, err := disk.ReadFile(m.Disk(), partition.System, firmware.IDFile)
+	must(t, err)
+	uBoot, err := disk.ReadFile(m.Disk(), partition.System, "u-boot.bin")
+	must(t, err)
+	must(t, disk.Put(m.Disk(), partition.System, disk.Files{firmware.IDFile: []byte(old), "u-boot.bin": bytes.ReplaceAll(uBoot, id, []byte(old))}))
+	for _, boot := range []struct {
+		by            vm.Firmware
+		command, want string
+	}{
+		{vm.RaspberryPi, "cairnctl firmware; cairnctl firmware update >/dev/null 2>&1 & until [ -s /run/cairn/sys/b-start.elf ]; do :; done", old + " runs"},
+		{vm.RaspberryPi, "cairnctl firmware && cairnctl firmware update && ! cairnctl firmware confirm && grep tryboot /proc/modules", old + " runs"},
+		{vm.RaspberryPiTrial, "cairnctl firmware && cairnctl firmware confirm", string(id) + " is on trial"},
+		{vm.RaspberryPi, "cmp /run/cairn/sys/b-start.elf " + firmware.Dir + "/start.elf && cairnctl firmware -o json", `"running": "` + string(id)},
+	} {
+		m.o.Firmware = boot.by
 		power(t, m)
 		expect(t, m, "the device tree is the slot's, for Raspberry Pi 3 Model B", "services started")
 		if line, ok := m.Console().Find(regexp.MustCompile("Hit any key")); ok {
@@ -118,6 +136,7 @@ func TestBoardRaspberryPi(t *testing.T) {
 		t.Logf("services started %.0f s after power-on", time.Since(m.PowerOn()).Seconds())
 		t.Log(shows(t, m, "cairnctl status", `Board +Raspberry Pi 3 Model B`))
 		shows(t, m, "cat /proc/consoles /sys/class/vtconsole/*/name", `(?s)ttyS1.*tty0.*frame buffer`)
+		t.Log(shows(t, m, boot.command, boot.want))
 		must(t, m.Kill())
 		if !bytes.Equal(firstSector(t, m.Disk()), firstSector(t, built.Disk)) {
 			t.Fatal("the boot changed the MBR, by which the Pi's ROM finds the firmware")

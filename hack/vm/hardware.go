@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/disk"
@@ -22,6 +23,8 @@ const (
 	// RaspberryPi is a Pi 3 B with 1 GiB, which starts the image's own U-Boot: QEMU cannot run the firmware before that. The
 	// size of its disk must be a power of two. It has no power button, and resets at once when its watchdog is armed.
 	RaspberryPi Firmware = "raspberry-pi"
+	// RaspberryPiTrial is that Pi in a boot by tryboot.txt.
+	RaspberryPiTrial Firmware = "raspberry-pi-trial"
 )
 
 // Firmwares returns those of a target's virtual machines, the usual one first.
@@ -44,8 +47,8 @@ type hardware struct {
 
 // hardware returns the machine for c's target and firmware. It puts the firmware's files into dir.
 func (c Config) hardware(dir string, kvm bool) (hardware, error) {
-	if c.Target == target.ARM64 && c.Firmware == RaspberryPi {
-		return c.raspberryPi(dir)
+	if config := map[Firmware]string{RaspberryPi: "config.txt", RaspberryPiTrial: "tryboot.txt"}[c.Firmware]; c.Target == target.ARM64 && config != "" {
+		return c.raspberryPi(dir, config)
 	}
 	if !slices.Contains(Firmwares(c.Target), c.Firmware) {
 		return hardware{}, fmt.Errorf("firmware %q: for %s want one of %v", c.Firmware, c.Target.Name, Firmwares(c.Target))
@@ -82,11 +85,17 @@ func (c Config) hardware(dir string, kvm bool) (hardware, error) {
 }
 
 // raspberryPi does what the firmware would: it loads U-Boot and the device tree from the card.
-func (c Config) raspberryPi(dir string) (hardware, error) {
+func (c Config) raspberryPi(dir, config string) (hardware, error) {
+	text, err := disk.ReadFile(c.Disk, partition.System, config)
+	if err != nil {
+		return hardware{}, err
+	}
+	_, prefix, _ := strings.Cut(string(text), "\nos_prefix=")
+	prefix, _, _ = strings.Cut(prefix, "\n")
 	// The first serial port leads to the Bluetooth chip.
 	h := hardware{program: "qemu-system-aarch64", args: []string{"-machine", "raspi3b", "-serial", "null"}, network: "usb-net"}
 	for option, name := range map[string]string{"-kernel": "u-boot.bin", "-dtb": "bcm2837-rpi-3-b.dtb"} {
-		data, err := disk.ReadFile(c.Disk, partition.System, name)
+		data, err := disk.ReadFile(c.Disk, partition.System, prefix+name)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, name), data, 0o600)
 		}

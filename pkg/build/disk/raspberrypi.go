@@ -2,15 +2,20 @@ package disk
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"encoding/binary"
+	"encoding/hex"
+	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/cairn-os/cairn/pkg/boot/firmware"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 )
 
@@ -45,7 +50,7 @@ func (f Files) sorted() (list []fatFile) {
 
 // Read returns Spec.Firmware and Spec.DeviceTrees. Both have each device tree: U-Boot runs with the firmware's copy, and
 // the kernel with its slot's.
-func (r RaspberryPi) Read(from PiSources) (firmware, deviceTrees Files, err error) {
+func (r RaspberryPi) Read(from PiSources) (card, deviceTrees Files, err error) {
 	paths := map[string]string{
 		"config.txt":            from.Config,
 		"u-boot.bin":            filepath.Join(from.Packages, "usr/lib/u-boot", r.UBoot, "u-boot.bin"),
@@ -58,16 +63,32 @@ func (r RaspberryPi) Read(from PiSources) (firmware, deviceTrees Files, err erro
 	for _, file := range r.Boards {
 		paths[path.Base(file)] = filepath.Join(from.DeviceTrees, file)
 	}
-	firmware, deviceTrees = Files{}, Files{}
+	card, deviceTrees = Files{}, Files{}
 	for name, file := range paths {
-		if firmware[name], err = os.ReadFile(file); err != nil {
+		if card[name], err = os.ReadFile(file); err != nil {
 			return nil, nil, fmt.Errorf("raspberry_pi: %w", err)
 		}
 	}
 	for model, file := range r.Boards {
-		deviceTrees["dtb/"+model+".dtb"] = firmware[path.Base(file)]
+		deviceTrees["dtb/"+model+".dtb"] = card[path.Base(file)]
 	}
-	return firmware, deviceTrees, setEnvironment(firmware["u-boot.bin"], from.Environment)
+	card["config.txt"] = append([]byte(firmware.Choice+"\n"), card["config.txt"]...)
+	return card, deviceTrees, errors.Join(setEnvironment(card["u-boot.bin"], from.Environment), setID(card))
+}
+
+// setID adds firmware.IDFile, and writes the ID over the year and month of the version that U-Boot tells Linux.
+func setID(card Files) error {
+	sum := sha256.New()
+	for _, f := range card.sorted() {
+		sum.Write(f.data)
+	}
+	card[firmware.IDFile] = hex.AppendEncode(nil, sum.Sum(nil))[:firmware.IDLength]
+	versions := regexp.MustCompile(`\x0020\d\d\.\d\d-`).FindAll(card["u-boot.bin"], -1)
+	if len(versions) != 1 {
+		return fmt.Errorf("u-boot.bin has %d versions; want 1", len(versions))
+	}
+	copy(versions[0][1:], card[firmware.IDFile])
+	return nil
 }
 
 // setEnvironment replaces the environment that is compiled into U-Boot: strings that end with a zero, then an empty one.

@@ -59,7 +59,7 @@ func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := b.parts(ctx, true)
+	p, err := b.parts(ctx, &recipe)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func (b *Builder) Tree(ctx context.Context) (*Output, error) {
 		return nil, err
 	}
 	defer unlock()
-	p, err := b.parts(ctx, false)
+	p, err := b.parts(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -185,22 +185,14 @@ func (b *Builder) disk(ctx context.Context, recipe disk.Recipe, p *parts, ramdis
 		Recipe: recipe, Kernel: p.kernel.Image, Initramfs: ramdisk,
 		RootImage: p.root.Image, RootHash: p.root.RootHash, RootBlocks: p.root.Blocks,
 		Version: b.o.Version, Epoch: time.Unix(p.release.BuildTime, 0), Tools: trees.Tools,
-	}
-	pi := disk.PiSources{DeviceTrees: p.kernel.DeviceTrees, Config: b.recipe(t.Name, "config.txt"), Environment: b.recipe(t.Family, "uboot.txt")}
-	if recipe.RaspberryPi != nil {
-		if pi.Packages, p.firmware, err = b.archive.Tree(ctx, disk.PiPackages...); err != nil {
-			return "", "", err
-		}
-		if spec.Firmware, spec.DeviceTrees, err = recipe.RaspberryPi.Read(pi); err != nil {
-			return "", "", err
-		}
+		Firmware: p.pi.firmware, DeviceTrees: p.pi.deviceTrees,
 	}
 	k, err := b.keyWithCode("disk", "build/disk", "build/grub", "build/target", "boot/bootloader", "boot/partition", "boot/slot", "../images")
 	if err != nil {
 		return "", "", err
 	}
 	// Paths in the cache are named by their inputs.
-	k.String(b.o.Version, p.root.RootHash, fmt.Sprint(p.release.BuildTime), trees.Tools, trees.Modules, pi.Packages, p.kernel.Image, ramdisk)
+	k.String(b.o.Version, p.root.RootHash, fmt.Sprint(p.release.BuildTime), trees.Tools, trees.Modules, p.kernel.Image, ramdisk)
 	dir, err := b.cache.Get(ctx, k, func(ctx context.Context, dir string) (err error) {
 		defer progress.FromContext(ctx).Start("disk image: write").Done(&err)
 		config, err := os.ReadFile(b.recipe("grub.cfg"))
@@ -260,7 +252,7 @@ func (b *Builder) LargeSectors(ctx context.Context, out *Output) error {
 
 // describe writes the summary and, of what is to be given away, the manifest.
 func (b *Builder) describe(p *parts, ramdisk string, out *Output) error {
-	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Microcode: p.microcode, Firmware: p.firmware, Manifest: p.root.Manifest}
+	m := manifest{Info: p.release, KernelSource: p.kernel.Source, Microcode: p.microcode, Firmware: p.pi.packages, Manifest: p.root.Manifest}
 	var text strings.Builder
 	fmt.Fprintf(&text, "Cairn %s for %s: Kubernetes %s, Linux %s\n", p.release.Version, b.o.Target.Name, p.release.Kubernetes, p.release.Kernel)
 	for _, f := range []struct {

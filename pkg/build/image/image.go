@@ -12,9 +12,11 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/cairn-os/cairn/pkg/boot/firmware"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/kernel"
 	"github.com/cairn-os/cairn/pkg/build/oci"
 	"github.com/cairn-os/cairn/pkg/build/rootfs"
@@ -107,12 +109,13 @@ type parts struct {
 	release   release.Info
 	hello     oci.Image        // the demonstration's
 	microcode []debian.Package // in the initramfs
-	firmware  []debian.Package // the Raspberry Pi's, on CAIRN_SYS
+	pi        raspberryPi
 }
 
-// parts builds the programs and the root's tree, and what a machine boots from as well if boots is true: the kernel and
-// the root's file system image.
-func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
+// parts builds the programs and the root's tree. With the recipe of a disk it also builds what a machine boots from: the
+// kernel, the firmware and the root's file system image.
+func (b *Builder) parts(ctx context.Context, recipe *disk.Recipe) (*parts, error) {
+	boots := recipe != nil
 	built, err := binaries.SourceTime(ctx, b.o.Repo)
 	if err != nil {
 		return nil, err
@@ -156,6 +159,12 @@ func (b *Builder) parts(ctx context.Context, boots bool) (*parts, error) {
 	extra[strings.TrimPrefix(release.AnchorPath, "/")] = anchor
 	if boots {
 		extra["usr/lib/modules/"+p.kernel.Version] = p.kernel.ModulesDir
+	}
+	if boots && recipe.RaspberryPi != nil {
+		if p.pi, err = b.raspberryPi(ctx, *recipe.RaspberryPi, p.kernel.DeviceTrees); err != nil {
+			return nil, err
+		}
+		extra[strings.TrimPrefix(firmware.Dir, "/")] = p.pi.dir
 	}
 	p.release = release.Info{Version: b.o.Version, Kubernetes: p.programs.Kubernetes, Kernel: p.kernel.Version, BuildTime: built.Unix(), DevelopmentKeys: b.o.Keys == ""}
 	p.root, err = rootfs.Build(ctx, rootfs.Options{

@@ -77,7 +77,7 @@ func newRoot(p paths) *cobra.Command {
 			shutdownCommand(n, "reboot", "Restart the machine in order"),
 			shutdownCommand(n, "poweroff", "Shut the machine down in order and switch it off"), resetCommand(n),
 		}},
-		{"upgrade", "Releases:", []*cobra.Command{upgradeCommand(n), rollbackCommand(n), releaseCommand(p.root)}},
+		{"upgrade", "Releases:", []*cobra.Command{upgradeCommand(n), rollbackCommand(n), firmwareCommand(p.root), releaseCommand(p.root)}},
 		{"cluster", "The cluster:", []*cobra.Command{clusterCommand(n), tokenCommand(n), kubeconfigCommand(n), certificateCommand(n)}},
 		{"store", "Kubernetes' state:", []*cobra.Command{storeCommand(n)}},
 		{"config", "Configuration:", []*cobra.Command{configCommand(n)}},

@@ -1,0 +1,42 @@
+package image
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+
+	"github.com/cairn-os/cairn/pkg/boot/firmware"
+	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/disk"
+)
+
+// raspberryPi holds the files that a Raspberry Pi needs.
+type raspberryPi struct {
+	firmware, deviceTrees disk.Files
+	dir                   string // has the firmware, for the root: machines update their cards from there
+	packages              []debian.Package
+}
+
+func (b *Builder) raspberryPi(ctx context.Context, recipe disk.RaspberryPi, deviceTrees string) (pi raspberryPi, err error) {
+	t := b.o.Target
+	from := disk.PiSources{DeviceTrees: deviceTrees, Config: b.recipe(t.Name, "config.txt"), Environment: b.recipe(t.Family, "uboot.txt")}
+	if from.Packages, pi.packages, err = b.archive.Tree(ctx, disk.PiPackages...); err != nil {
+		return pi, err
+	}
+	if pi.firmware, pi.deviceTrees, err = recipe.Read(from); err != nil {
+		return pi, err
+	}
+	k := cache.NewKey("firmware-" + t.Name)
+	k.String(string(pi.firmware[firmware.IDFile]))
+	pi.dir, err = b.cache.Get(ctx, k, func(_ context.Context, dir string) (err error) {
+		for name, data := range pi.firmware {
+			path := filepath.Join(dir, "files", name)
+			err = errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, data, 0o644))
+		}
+		return err
+	})
+	pi.dir = filepath.Join(pi.dir, "files")
+	return pi, err
+}
