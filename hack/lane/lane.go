@@ -182,7 +182,7 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 		return []command{goTest(lane, o, env, "-p=1", "-timeout=24h", packages)}, nil
 	}
 	if t, err := target.Named(lane); err == nil { // the lane vm with another image
-		o.Run = cmp.Or(o.Run, map[bool]string{false: "^TestBoard", true: "^Test(Board|VM(Firmware|Upgrade|BootFaults|PulledPlug)$)"}[o.Long])
+		o.Run = cmp.Or(o.Run, map[bool]string{false: "^TestBoard", true: "^Test(Board|VM(Firmware|Upgrade|BootFaults)$)"}[o.Long])
 		env := []string{"CGO_ENABLED=0", Variable + "=vm", imagesVariable + "=" + filepath.Join(o.Images, t.Name)}
 		return []command{goTest(lane, o, env, "-p=1", "-timeout=8h", lanePackages[lane])}, nil
 	}

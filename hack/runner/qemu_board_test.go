@@ -2,6 +2,7 @@ package runner
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"log"
@@ -61,7 +62,7 @@ func serve(t *testing.T, h http.Handler) (here, guests string) {
 	return server.Listener.Addr().String(), strings.Replace(server.URL, "127.0.0.1", "10.0.2.2", 1)
 }
 
-// TestBoardServer boots a server with 1 GiB to a served page, and then gives it an image for amd64.
+// TestBoardServer boots a server with 1 GiB to a served page, gives it an image for amd64, and pulls its plug.
 func TestBoardServer(t *testing.T) {
 	built := armImage(t)
 	here, guests := serve(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))))
@@ -77,8 +78,29 @@ func TestBoardServer(t *testing.T) {
 	t.Log(shows(t, s, "kubectl events --for pod/till", `WrongArchitecture .* shop.example/till:1 is for linux/amd64, and node vm-1 is `+built.Target.Platform))
 	shows(t, s, "kubectl get --raw /api/v1/nodes/vm-1/proxy/metrics | grep ^cairn", `cairn_disk_written_bytes_total{process="store"} [1-9]`)
 	t.Log(shows(t, s, "cairnctl status", `Written +[\d.]+ MB since the start: .*store`))
+	t.Run("ten plugs", func(plugs *testing.T) { testTenPlugs(t.Context(), plugs, s) })
 	must(t, s.Stop(within(t, bootLimit)))
 	checkDataClean(t, s.VM)
+}
+
+// testTenPlugs pulls the plug right after a pod was created, and then at a later moment of each of nine boots.
+// TestVMPulledPlug lets every boot finish, which takes an emulated board an hour. The machine runs until life ends.
+func testTenPlugs(life context.Context, t *testing.T, s *shopMachine) {
+	lane.Long(t)
+	must(t, s.cluster.createPod(within(t, bootLimit), "plug", s.image))
+	for _, moment := range []string{
+		"starting slot a", `phase \S+ boot disk`, `phase \S+ data`, `phase \S+ config`, `phase \S+ network`,
+		"containerd started", "store started", "store ready", "containerd ready", `node \S+ Ready after`,
+	} {
+		must(t, s.Kill())
+		must(t, s.Start(life))
+		expect(t, s.VM, moment)
+		t.Logf("%q %.0f s after power-on", moment, time.Since(s.PowerOn()).Seconds())
+	}
+	_, err := s.cluster.WaitPod(within(t, bootLimit), "plug")
+	must(t, err)
+	must(t, FetchPage(within(t, bootLimit), s.Page()))
+	t.Logf("the new pod runs and the page is served %.0f s after power-on", time.Since(s.PowerOn()).Seconds())
 }
 
 // TestBoardWiFi has a machine join an access point on a second simulated radio of its own kernel.
