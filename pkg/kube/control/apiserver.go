@@ -60,7 +60,7 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 
 // spareFlash slows down two leases that upstream renews every 10 s. They were two of the five things that an idle server writes.
 func spareFlash(config *apiserver.Config) {
-	controlplane.IdentityLeaseRenewIntervalPeriod = 5 * time.Minute           // it lasts an hour
+	controlplane.IdentityLeaseRenewIntervalPeriod = apiserverRenewal
 	if extra := &config.KubeAPIs.ControlPlane.Extra; extra.PeerProxy == nil { // which is the only reader
 		extra.PeerEndpointReconcileInterval = time.Hour
 	}

@@ -20,8 +20,10 @@ const (
 	// maxSkew is by how much clocks may differ. Certificates begin 5 min before they are signed, and those who check them
 	// allow no more; see nodecert.
 	maxSkew = 10 * time.Minute
-	// apiserverLeases selects the Leases in kube-system that API servers renew every 10 s.
+	// apiserverLeases selects the Leases in kube-system that API servers renew.
 	apiserverLeases = "apiserver.kubernetes.io/identity=kube-apiserver"
+	// apiserverRenewal is between two renewals. Each comparison must hear all servers, or no majority finds a wrong clock.
+	apiserverRenewal = clockInterval * 9 / 10
 	// clockInterval is between two comparisons. clockLooks comparisons in a row must find a difference before it is reported.
 	clockInterval, clockLooks = 30 * time.Second, 4
 	// clockRepeat is how often the same difference is reported.
