@@ -37,15 +37,8 @@ func Check(ctx context.Context, m Machine, built *image.Output, dir string, out 
 		timeline = append(timeline, event{name, time.Since(m.PowerOn())})
 		fmt.Fprintf(out, "==> %s after %s\n", name, time.Since(m.PowerOn()).Round(100*time.Millisecond))
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	go func() {
-		select {
-		case <-m.Done():
-			cancel(fmt.Errorf("the machine ended; its console's end:\n%s", m.Console().Tail(25)))
-		case <-ctx.Done():
-		}
-	}()
+	ctx, cancel := whileOn(ctx, m)
+	defer cancel()
 	cluster, err := Access(ctx, m, built, dir)
 	if err != nil {
 		return causeOf(ctx, err)
@@ -68,6 +61,20 @@ func Check(ctx context.Context, m Machine, built *image.Output, dir string, out 
 	}
 	mark("page fetched from " + m.Page())
 	return report(ctx, m, timeline, out)
+}
+
+// whileOn returns a context that also ends when m does, with the console's last lines as its cause.
+func whileOn(ctx context.Context, m Machine) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	ended, console := m.Done(), m.Console()
+	go func() {
+		select {
+		case <-ended:
+			cancel(fmt.Errorf("the machine ended; its console's end:\n%s", console.Tail(25)))
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(nil) }
 }
 
 // causeOf prefers what ended ctx to the error that the end brought about.

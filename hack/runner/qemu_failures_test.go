@@ -225,11 +225,13 @@ func checkEvidence(t *testing.T, all []history.Evidence, passed *regexp.Regexp) 
 	}
 }
 
-// await asks the machine, which may be off or on its way, until cond says nil.
+// await asks the machine, which may be restarting, until cond says nil.
 func (u *upgrader) await(t *testing.T, limit time.Duration, what string, cond func(upgradeStatus) error) upgradeStatus {
 	t.Helper()
 	var last upgradeStatus
-	err := pollSlowly(within(t, limit), what, func(ctx context.Context) error {
+	ctx, cancel := whileOn(within(t, limit), u.VM) // QEMU itself crashes now and then
+	defer cancel()
+	err := pollSlowly(ctx, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		st, err := u.ask(ctx)
@@ -240,7 +242,7 @@ func (u *upgrader) await(t *testing.T, limit time.Duration, what string, cond fu
 		return cond(st)
 	})
 	if err != nil {
-		t.Fatal(err)
+		t.Fatal(errors.Join(err, context.Cause(ctx)))
 	}
 	return last
 }
