@@ -1,7 +1,13 @@
 package sysctl
 
+import "strconv"
+
 // Defaults returns the kernel parameters that a Kubernetes node needs. The owner's configuration comes after them.
 func Defaults() []Setting {
+	pidMax := "4194304"
+	if strconv.IntSize == 32 {
+		pidMax = "32768" // such a kernel takes no more: proc_sys_kernel(5)
+	}
 	return []Setting{
 		{Key: "net.ipv4.ip_forward", Value: "1", Why: "pods reach each other and the world through the node"},
 		{Key: "net.ipv6.conf.all.forwarding", Value: "1", Why: "the same for IPv6", Optional: true},
@@ -16,7 +22,7 @@ func Defaults() []Setting {
 		{Key: "fs.inotify.max_user_watches", Value: "524288", Why: "mounted configuration is watched file by file"},
 		{Key: "fs.file-max", Value: "1048576", Why: "small memories get a low default"},
 		{Key: "fs.aio-max-nr", Value: "1048576", Why: "the store's raft log uses kernel AIO"},
-		{Key: "kernel.pid_max", Value: "4194304", Why: "the default of 32768 is soon reached with many pods"},
+		{Key: "kernel.pid_max", Value: pidMax, Why: "the default of 32768 is soon reached with many pods"},
 		{Key: "kernel.panic", Value: "10", Why: "a node in a shop comes back by itself (kubelet: protectKernelDefaults)"},
 		{Key: "kernel.panic_on_oops", Value: "1", Why: "an oops leaves locks held: restart instead (kubelet wants it)"},
 		{Key: "kernel.keys.root_maxkeys", Value: "1000000", Why: "each container takes keys (kubelet wants it)"},
