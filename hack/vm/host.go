@@ -21,8 +21,9 @@ const (
 	kvmPatience = 4 * time.Second
 )
 
-// KVM reports whether a guest runs by /dev/kvm. It tries one the first time,
-// because the device also opens on hosts that then run no guest.
+// KVM reports whether a guest runs at full speed by /dev/kvm. It tries one the
+// first time: on some hosts (kvm_pvm) the device opens, and then interprets an
+// ordinary guest, far slower than QEMU's translation.
 func KVM(ctx context.Context) bool { return kvmOnce(ctx) }
 
 // kvmOnce remembers the answer: the host's does not change.
@@ -35,9 +36,16 @@ var kvmOnce = func() func(context.Context) bool {
 	}
 }()
 
-// exitCode writes 0x10 to port 0xf4, where the debug device ends QEMU with
-// exitStatus: mov al,0x10; out 0xf4,al; hlt; jmp.
-func exitCode() []byte { return []byte{0xb0, 0x10, 0xe6, 0xf4, 0xf4, 0xeb, 0xfd} }
+// exitCode counts for a blink, or far beyond kvmPatience if it is interpreted.
+// Then it makes the debug device end QEMU with exitStatus.
+func exitCode() []byte {
+	return []byte{
+		0x66, 0xb9, 0, 0, 0, 0x04, // mov ecx,1<<26
+		0x66, 0x49, 0x75, 0xfc, // dec ecx; jnz
+		0xb0, 0x10, 0xe6, 0xf4, // mov al,0x10; out 0xf4,al
+		0xf4, 0xeb, 0xfd, // hlt; jmp
+	}
+}
 
 // bootDisk is a disk that a BIOS boots to code. SeaBIOS reads none that is
 // much smaller.
