@@ -45,14 +45,14 @@ type leaseTimes struct {
 	deadline time.Duration // for the attempts to renew it
 	retry    time.Duration // between two attempts to take or to renew it
 	renew    time.Duration // between two renewals that are written
-	alone    time.Duration // the same for the cluster's only server, as nobody could take over
+	alone    time.Duration // the same for the cluster's only server, whose lease lasts that much longer
 }
 
 // nodeLease returns the times of a real cluster. Another server takes over 20 s to 24 s after the last renewal by a server that died, and
 // at most 5 s after a server stopped in order.
 func nodeLease() leaseTimes {
 	return leaseTimes{
-		lasts: 20 * time.Second, deadline: 9 * time.Second, retry: 2 * time.Second, renew: 3 * time.Second, alone: 7 * time.Second,
+		lasts: 20 * time.Second, deadline: 9 * time.Second, retry: 2 * time.Second, renew: 3 * time.Second, alone: time.Minute,
 	}
 }
 
@@ -328,12 +328,15 @@ func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 		if alone, err := l.alone(ctx); err == nil {
 			l.single = alone
 		}
-		if l.single && age < l.times.alone {
-			return nil
+		if l.single {
+			r.LeaseDurationSeconds += int(l.times.alone / time.Second)
+			if age < l.times.alone && r.LeaseDurationSeconds == l.record.LeaseDurationSeconds {
+				return nil
+			}
 		}
 	}
 	err := l.wrote(now, r, l.LeaseLock.Update(ctx, r))
-	if err != nil && renewal && l.single && now.Sub(l.written) < keptAtMost && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
+	if err != nil && renewal && l.single && now.Sub(l.written) < l.times.alone+keptAtMost && !apierrors.IsConflict(err) && !apierrors.IsNotFound(err) {
 		if !l.kept {
 			l.log.Warn("the lease is kept though it cannot be renewed: there is no other server", "error", err)
 		}
@@ -343,14 +346,15 @@ func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 	return err
 }
 
-// left returns how long the controllers may still work after the lease is lost. Another server waits for l.times.lasts after it saw the
+// left returns how long the controllers may still work after the lease is lost. Another server waits as long as the lease lasts after it saw the
 // last renewal, which was not before this server sent it. A lease that was kept without a renewal expired long ago, and nobody
 // took it until now.
 func (l *lock) left(now time.Time) time.Duration {
 	if l.kept {
 		return controllersGrace
 	}
-	return max(l.written.Add(l.times.lasts-leaseMargin).Sub(now), leastGrace)
+	lasts := max(l.times.lasts, time.Duration(l.record.LeaseDurationSeconds)*time.Second)
+	return max(l.written.Add(lasts-leaseMargin).Sub(now), leastGrace)
 }
 
 func (l *lock) wrote(at time.Time, r resourcelock.LeaderElectionRecord, err error) error {

@@ -292,3 +292,33 @@ func TestLeaseTimes(t *testing.T) {
 		}
 	}
 }
+
+// TestAloneWritesSeldom: the only server writes a long lease seldom, and a short one as soon as a second server is there.
+func TestAloneWritesSeldom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, client := testLeadershipOf(t, "", willing)
+		l.times = nodeLease()
+		var alone atomic.Bool
+		alone.Store(true)
+		client.PrependReactor("get", "endpointslices", func(clienttesting.Action) (bool, runtime.Object, error) {
+			servers := map[bool][]string{true: {"192.0.2.1"}, false: {"192.0.2.1", "192.0.2.2"}}[alone.Load()]
+			return true, &discoveryv1.EndpointSlice{Endpoints: []discoveryv1.Endpoint{{Addresses: servers}}}, nil
+		})
+		var writes, seconds atomic.Int32
+		client.PrependReactor("update", "leases", func(a clienttesting.Action) (bool, runtime.Object, error) {
+			writes.Add(1)
+			seconds.Store(*a.(clienttesting.UpdateAction).GetObject().(*coordinationv1.Lease).Spec.LeaseDurationSeconds)
+			return false, nil, nil
+		})
+		go func() { _ = l.run(t.Context()) }()
+		time.Sleep(10 * time.Minute)
+		if writes.Load() > 11 || seconds.Load() != 80 {
+			t.Errorf("alone: %d writes in 10 minutes, of a lease of %d s; want about 10, of 80 s", writes.Load(), seconds.Load())
+		}
+		alone.Store(false)
+		time.Sleep(l.times.renew + 2*l.times.retry)
+		if seconds.Load() != 20 {
+			t.Errorf("beside another server the lease lasts %d s; want 20", seconds.Load())
+		}
+	})
+}
