@@ -70,8 +70,8 @@ func (e Replaced) advice() string {
 }
 
 // newDisk is the advice for a damaged system. An image also holds an empty data partition, so it must not go to the old disk.
-const newDisk = "If restarts do not help, write the image to ANOTHER disk. Writing it to this one erases the machine's data. " +
-	"Another machine can still read them, from the partition CAIRN_DATA of this disk."
+const newDisk = "If restarts do not help, start from a stick and run `cairnctl install`, which keeps the data. " +
+	"Writing the image to this disk erases the machine's data."
 
 // advice says for each phase what the owner can do.
 var advice = map[string]string{

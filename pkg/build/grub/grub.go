@@ -135,7 +135,8 @@ func memdisk(config []byte) ([]byte, error) {
 		data []byte
 	}{
 		{"grub.cfg", config},
-		{"bad.sum", []byte(strings.Repeat("0", 64) + "  bad.sum\n")},
+		// GRUB prints the name before "HASH MISMATCH" at every boot, so it must not read like a fault.
+		{"self-test-expects", []byte(strings.Repeat("0", 64) + "  self-test-expects\n")},
 	} {
 		h := &tar.Header{Name: f.name, Mode: 0o644, Size: int64(len(f.data)), Format: tar.FormatUSTAR}
 		if err := w.WriteHeader(h); err != nil {
