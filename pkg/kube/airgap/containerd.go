@@ -7,9 +7,11 @@ import (
 	"io"
 
 	"github.com/containerd/containerd/v2/client"
+	"github.com/containerd/containerd/v2/core/images"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
 )
 
 const (
@@ -40,6 +42,9 @@ func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, er
 	}
 	defer plain.Close()
 	imported, err := c.Client.Import(ctx, plain, client.WithImageLabels(map[string]string{managedLabel: managed}))
+	if errors.Is(err, images.ErrEmptyWalk) {
+		return nil, fmt.Errorf("it has no image for this machine; pull and save it with --platform %s", platforms.DefaultString())
+	}
 	if err != nil {
 		return nil, err
 	}

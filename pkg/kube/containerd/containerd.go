@@ -10,11 +10,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/cmd/containerd/command"
 
+	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
@@ -42,6 +44,7 @@ type Options struct {
 	ImageDirs  []string // air-gap directories
 	ImageState string   // remembers what was imported
 	Registries config.Registries
+	Console    initctl.Client // is told of archives that cannot be imported, if it has a path
 }
 
 // PauseImage is the name of the image baked into the root file system.
@@ -112,7 +115,7 @@ func (o Options) serveReady(ctx context.Context, log *slog.Logger, ready func() 
 	importer := airgap.Importer{Images: airgap.Containerd{Client: c}, Dirs: o.ImageDirs, State: o.ImageState, Log: log}
 	var last string
 	go func() {
-		last = importImages(ctx, log, importer, "")
+		last = o.importImages(ctx, importer, "")
 		close(done)
 	}()
 	select {
@@ -132,18 +135,23 @@ func (o Options) serveReady(ctx context.Context, log *slog.Logger, ready func() 
 	}
 	importer.Quiet = 5 * time.Second
 	for retry.Pause(ctx, importInterval) == nil {
-		last = importImages(ctx, log, importer, last)
+		last = o.importImages(ctx, importer, last)
 	}
 }
 
 // importImages reports each bad file by name, unless the text is that of the last time. The node works without it.
-func importImages(ctx context.Context, log *slog.Logger, importer airgap.Importer, last string) string {
+func (o Options) importImages(ctx context.Context, importer airgap.Importer, last string) string {
 	err := importer.Run(ctx)
 	if err == nil || ctx.Err() != nil {
 		return ""
 	}
 	if err.Error() != last {
-		log.Error("air-gap images", "error", err)
+		importer.Log.Error("air-gap images", "error", err)
+		for line := range strings.SplitSeq(err.Error(), "\n") {
+			if o.Console.Path != "" { // the log has it if this fails
+				_ = o.Console.Do(ctx, initctl.Request{Verb: initctl.VerbAnnounce, Text: "images: " + line})
+			}
+		}
 	}
 	return err.Error()
 }
