@@ -29,25 +29,20 @@ func newComponents(o Options) (*components, error) {
 	if s.manager, err = manageroptions.NewKubeControllerManagerOptions(); err != nil {
 		return nil, fmt.Errorf("kube-controller-manager options: %w", err)
 	}
-	managerFlags := s.manager.Flags(manager.KnownControllers(), manager.ControllersDisabledByDefault(), manager.ControllerAliases())
 	for _, c := range []struct {
 		name  string
 		flags cliflag.NamedFlagSets
 		args  []string
 	}{
 		{schedulerName, *s.scheduler.Flags, schedulerArguments(o)},
-		{managerName, managerFlags, controllerManagerArguments(o)},
+		{managerName, managerFlags(s.manager), controllerManagerArguments(o)},
 		{apiserverName, s.apiserver.Flags(), apiserverArguments(o)},
 	} {
-		extra, err := operatorArguments(o, c.name)
-		if err != nil {
-			return nil, err
-		}
 		flags, err := parse(c.name, c.flags, c.args)
 		if err != nil {
 			return nil, err
 		}
-		if err := flags.Parse(extra); err != nil {
+		if err := flags.Parse(operatorArguments(o, c.name)); err != nil {
 			_, key := o.Arguments.of(c.name)
 			return nil, fmt.Errorf("%s: %w", key, err)
 		}
@@ -57,6 +52,10 @@ func newComponents(o Options) (*components, error) {
 	}
 	rest.SetDefaultWarningHandler(rest.NoWarnings{}) // the components use deprecated APIs knowingly
 	return s, nil
+}
+
+func managerFlags(o *manageroptions.KubeControllerManagerOptions) cliflag.NamedFlagSets {
+	return o.Flags(manager.KnownControllers(), manager.ControllersDisabledByDefault(), manager.ControllerAliases())
 }
 
 func parse(name string, sets cliflag.NamedFlagSets, args []string) (*pflag.FlagSet, error) {

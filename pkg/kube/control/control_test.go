@@ -87,20 +87,14 @@ func TestExtraArguments(t *testing.T) {
 	scheduler := schedulerName
 	for _, tt := range []struct {
 		component, arg string
-		want           string // the argument, or the error's text
+		want           string
 	}{
 		{apiserverName, "max-requests-inflight=50", "--max-requests-inflight=50"},
 		{apiserverName, "--v=2", "--v=2"},
 		{apiserverName, "enable_aggregator_routing=true", "--enable-aggregator-routing=true"},
 		{apiserverName, "disable-http2-serving", "--disable-http2-serving"},
-		{apiserverName, "etcd-servers=http://x", "cairn.cluster.kube_apiserver_args: etcd-servers cannot be set: use cairn.datastore"},
-		{apiserverName, "requestheader-group-headers=X", "cairn.cluster.kube_apiserver_args: requestheader-group-headers cannot be set: Cairn makes and renews these files"},
 		{apiserverName, "Client_ca-file=x", "--Client-ca-file=x"}, // upstream refuses it
-		{apiserverName, "=x", `cairn.cluster.kube_apiserver_args: "=x": want name=value`},
 		{managerName, "node-cidr-mask-size=25", "--node-cidr-mask-size=25"},
-		{managerName, "leader-elect=true", "cairn.cluster.kube_controller_manager_args: leader-elect cannot be set: Cairn's own lease decides; upstream's would end the process when it is lost"},
-		{managerName, "cluster_cidr=10.0.0.0/8", "cairn.cluster.kube_controller_manager_args: cluster-cidr cannot be set: use cairn.cluster.pod_cidr"},
-		{scheduler, "secure-port=10259", "cairn.cluster.kube_scheduler_args: secure-port cannot be set: there is no port: the apiserver's /metrics tells about the whole process"},
 		{scheduler, "config=/etc/s.yaml", "--config=/run/cairn/control/scheduler.yaml"},
 	} {
 		o := testOptions()
@@ -112,12 +106,7 @@ func TestExtraArguments(t *testing.T) {
 		default:
 			o.Arguments.Scheduler = []string{tt.arg}
 		}
-		all, err := operatorArguments(o, tt.component)
-		got := strings.Join(all, " ")
-		if err != nil {
-			got = err.Error()
-		}
-		if got != tt.want {
+		if got := strings.Join(operatorArguments(o, tt.component), " "); got != tt.want {
 			t.Errorf("%s %s: %s; want %s", tt.component, tt.arg, got, tt.want)
 		}
 	}

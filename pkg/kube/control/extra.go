@@ -52,60 +52,13 @@ func argument(text string) (name, value string) {
 	return strings.ReplaceAll(strings.TrimLeft(name, "-"), "_", "-"), value
 }
 
-// wired lists the arguments that an operator must not set, and what to use instead. A name that ends with * stands for all names
-// with that beginning.
-func wired(component string) map[string]string {
-	const files, lease = "Cairn makes and renews these files", "Cairn's own lease decides; upstream's would end the process when it is lost"
-	const port = "there is no port: the apiserver's /metrics tells about the whole process"
-	switch component {
-	case apiserverName:
-		return map[string]string{
-			"advertise-address": "use cairn.cluster.node_ip", "bind-address": "use cairn.cluster.node_ip",
-			"secure-port": "everything uses 6443", "endpoint-reconciler-type": "servers find each other by it",
-			"etcd-servers": "use cairn.datastore", "etcd-cafile": "use cairn.datastore", "etcd-certfile": "use cairn.datastore",
-			"etcd-keyfile": "use cairn.datastore", "etcd-prefix": "the data is there", "storage-backend": "use cairn.datastore",
-			"service-cluster-ip-range":   "use cairn.cluster.service_cidr",
-			"encryption-provider-config": files, "tls-cert-file": files, "tls-private-key-file": files, "client-ca-file": files,
-			"service-account-signing-key-file": files, "kubelet-certificate-authority": files, "kubelet-client-*": files,
-			"requestheader-*": files, "proxy-client-*": files,
-			"authentication-config": "use the oidc arguments", "anonymous-auth": "the balancers ask /readyz without credentials",
-			"authorization-mode": "it is Node,RBAC", "authorization-config": "it is Node,RBAC",
-			"egress-selector-config-file": "kubelets are reached by it",
-		}
-	case managerName:
-		return map[string]string{
-			"kubeconfig": files, "master": files, "authentication-kubeconfig": port, "authorization-kubeconfig": port,
-			"leader-elect*": lease, "leader-migration*": lease, "enable-leader-migration": lease,
-			"secure-port": port, "bind-address": port,
-			"service-account-private-key-file": files, "root-ca-file": files, "cluster-signing-*": files,
-			"use-service-account-credentials": "controllers have rights of their own by it",
-			"allocate-node-cidrs":             "the pod network needs it",
-			"cluster-cidr":                    "use cairn.cluster.pod_cidr", "service-cluster-ip-range": "use cairn.cluster.service_cidr",
-		}
-	case schedulerName:
-		return map[string]string{
-			"kubeconfig": files, "master": files, "authentication-kubeconfig": port, "authorization-kubeconfig": port,
-			"leader-elect*": lease, "secure-port": port, "bind-address": port,
-		}
-	}
-	return nil
-}
-
-// operatorArguments returns the operator's arguments for a component in the form that it takes.
-func operatorArguments(o Options, component string) ([]string, error) {
-	args, key := o.Arguments.of(component)
+// operatorArguments returns the operator's arguments for a component in the form that it takes. Package config/component has
+// refused those that must not be set.
+func operatorArguments(o Options, component string) []string {
+	args, _ := o.Arguments.of(component)
 	var all []string
 	for _, text := range args {
 		name, value := argument(text)
-		if name == "" {
-			return nil, fmt.Errorf("%s: %q: want name=value", key, text)
-		}
-		for pattern, instead := range wired(component) {
-			prefix, open := strings.CutSuffix(pattern, "*")
-			if name == pattern || open && strings.HasPrefix(name, prefix) {
-				return nil, fmt.Errorf("%s: %s cannot be set: %s", key, name, instead)
-			}
-		}
 		if component == schedulerName && name == "config" {
 			value = o.runtime(schedulerConfigFile)
 			text = "config=" + value
@@ -116,7 +69,7 @@ func operatorArguments(o Options, component string) ([]string, error) {
 			all = append(all, "--"+name)
 		}
 	}
-	return all, nil
+	return all
 }
 
 const schedulerConfigFile = "scheduler.yaml"
