@@ -28,6 +28,9 @@ const (
 	KernelArguments = "cairn/args.env" // the owner's, and how often GRUB still tries them
 )
 
+// Installed is the file on CAIRN_SYS that marks a disk which "cairnctl install" has written.
+const Installed = "cairn/installed"
+
 const (
 	maxSize  = 64 << 10         // read at most this much of a file that should be one sector long
 	lockTime = 10 * time.Second // wait at most this long for another process

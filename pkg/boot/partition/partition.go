@@ -96,3 +96,22 @@ func Find(parts []Partition, name string) (Partition, bool) {
 	}
 	return Partition{}, false
 }
+
+// DataOptions returns the options of mke2fs(8) for the data partition, with one more extended option. They are given in full, so
+// that no configuration file counts.
+func DataOptions(extended string) []string {
+	return []string{
+		"-q", "-F", "-t", "ext4", "-L", Data, "-b", "4096", "-I", "256",
+		"-i", "16384", // bytes per inode: pods and images have many small files
+		// Percent reserved for the system, see init's mount options. While the file system grows, the kernel keeps whole percents of
+		// what it finds, rounded down: with 1 here it would keep none. With 2 it keeps 1.
+		"-m", "2",
+		// The journal cannot grow with the file system, so it gets the size
+		// that a larger one would have.
+		"-J", "size=32",
+		"-O", "none,has_journal,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super," +
+			"large_file,huge_file,dir_nlink,extra_isize,metadata_csum",
+		// Nothing is left for the first mount, when power may be cut. The file system can grow to 1 TiB while it is mounted.
+		"-E", "lazy_itable_init=0,lazy_journal_init=0,nodiscard,root_owner=0:0,resize=268435456," + extended,
+	}
+}

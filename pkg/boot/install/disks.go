@@ -1,0 +1,138 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/linux/blockdev"
+)
+
+// Content is what a disk holds.
+type Content string
+
+// The contents that an installation tells apart.
+const (
+	Cairn Content = "Cairn"
+	K3OS  Content = "k3OS"
+	Other Content = "other"
+)
+
+// Disk is a disk to install on.
+type Disk struct {
+	Name       string   `json:"name"` // "sda"
+	Model      string   `json:"model,omitempty"`
+	Size       int64    `json:"size"` // in bytes
+	Holds      Content  `json:"holds"`
+	Partitions []string `json:"partitions,omitempty"` // a line for a person about each
+}
+
+// Path is the disk's device.
+func (d Disk) Path() string { return "/dev/" + d.Name }
+
+// String describes the disk in one line.
+func (d Disk) String() string {
+	return strings.TrimSpace(fmt.Sprintf("%s  %s  %s", d.Path(), gigabytes(d.Size), d.Model))
+}
+
+func gigabytes(n int64) string { return fmt.Sprintf("%.1f GB", float64(n)/1e9) }
+
+// noDisk matches devices of the kernel that look like disks: CD drives, floppies, and the boot areas of an eMMC.
+var noDisk = regexp.MustCompile(`^(sr|fd|mtdblock)[0-9]|(boot[0-9]|rpmb)$`)
+
+// Disks lists the machine's disks, without the one that the system runs from.
+func (s *System) Disks() ([]Disk, error) {
+	devices, err := blockdev.List()
+	if err != nil {
+		return nil, err
+	}
+	var all []Disk
+	for _, device := range devices {
+		if device.Number != 0 || device.Virtual || device.Size == 0 || device.Name == s.disk || noDisk.MatchString(device.Name) {
+			continue
+		}
+		attribute := func(name string) string {
+			text, _ := os.ReadFile(filepath.Join("/sys/block", device.Name, "device", name)) // each bus has another one
+			return strings.TrimSpace(string(text))
+		}
+		d := Disk{Name: device.Name, Model: cmp.Or(attribute("model"), attribute("name")), Size: device.Size, Holds: Other}
+		for _, p := range devices {
+			if p.Disk != d.Name {
+				continue
+			}
+			found := fileSystem(p)
+			if strings.Contains(found, "K3OS_STATE") {
+				d.Holds = K3OS
+			}
+			if p.Number != 0 || found != "" {
+				d.Partitions = append(d.Partitions, strings.Join(strings.Fields(p.Name+" "+gigabytes(p.Size)+" "+p.PartName+" "+found), " "))
+			}
+		}
+		if table, err := blockdev.ReadDisk(d.Name); err == nil && has(table, partition.Data) || err != nil && s.mayHoldData(d) {
+			d.Holds = Cairn
+		}
+		all = append(all, d)
+	}
+	return all, nil
+}
+
+// mayHoldData is for a disk whose partition table cannot be read. It must not be erased unasked if Cairn's data is in its
+// place, or if nobody can tell.
+func (s *System) mayHoldData(d Disk) bool {
+	f, err := os.Open(d.Path())
+	if err != nil {
+		return true
+	}
+	defer f.Close()
+	const label = 1024 + 0x78 // s_volume_name of ext4's superblock
+	data, _ := partition.Find(s.table, partition.Data)
+	first, name := make([]byte, 512), make([]byte, len(partition.Data))
+	_, err = f.ReadAt(first, 0)
+	if err == nil && bytes.Equal(first[:440], incomplete()[:440]) {
+		return false // an installation has begun to erase it
+	}
+	if err == nil {
+		_, err = f.ReadAt(name, data.Start+label)
+	}
+	return string(name) == partition.Data || err != nil && !errors.Is(err, io.EOF)
+}
+
+var blkidField = regexp.MustCompile(`\b(?:TYPE|LABEL)="([ -!#-~]*)"`)
+
+// fileSystem returns label and type of what a device holds, or "" if blkid(8) knows neither.
+func fileSystem(d blockdev.Device) string {
+	out, _ := exec.Command("/usr/sbin/blkid", d.Path()).Output()
+	var words []string
+	for _, m := range blkidField.FindAllSubmatch(out, -1) {
+		words = append(words, string(m[1]))
+	}
+	return strings.Join(words, " ")
+}
+
+func has(t *blockdev.Table, name string) bool {
+	return slices.ContainsFunc(t.Partitions, func(p blockdev.Partition) bool { return p.Name == name })
+}
+
+// smallest is the size of a disk that is sold as 4 GB, less what makers keep.
+const smallest = 3_700_000_000
+
+// Fits returns why the machine could not run from d, or nil.
+func (s *System) Fits(d Disk) error {
+	if d.Size < smallest {
+		return fmt.Errorf("%s has %s; Cairn needs 4 GB", d.Path(), gigabytes(d.Size))
+	}
+	sector, _ := os.ReadFile(filepath.Join("/sys/block", d.Name, "queue/logical_block_size"))
+	if _, err := os.Stat("/sys/firmware/efi"); err != nil && strings.TrimSpace(string(sector)) != "512" {
+		return fmt.Errorf("%s has large sectors, from which only UEFI starts; start the stick by UEFI", d.Path())
+	}
+	return nil
+}

@@ -1,0 +1,178 @@
+// Package install copies the running system to another disk of the machine.
+//
+// A disk that holds Cairn keeps its data and its seed. The system goes into the slot that does not boot, and one write of the
+// slot state ends the installation: after a power cut the old system starts. Any other disk is erased, and gets a partition
+// table, GRUB and an empty data partition first. After a power cut it says "installation incomplete".
+package install
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/boot/bootloader"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/blockdev"
+	"github.com/cairn-os/cairn/pkg/linux/mount"
+)
+
+// System is the running system, which installs itself.
+type System struct {
+	disk  string // that it runs from: "sdb"
+	slot  slot.Slot
+	root  string // the device of dm-verity below /
+	table []partition.Partition
+	seed  []byte // its document; nil if it has none
+	stamp string // tells this stick with this release and this seed from all others
+}
+
+// Running returns the system that runs. It refuses one whose upgrade is on trial.
+func Running() (*System, error) {
+	line, err := cmdline.Read(cmdline.Path)
+	if err != nil {
+		return nil, err
+	}
+	name, _ := line.Get("cairn.slot")
+	disk, err := blockdev.DiskUnder("/")
+	if err != nil || name == "" {
+		return nil, errors.New("this is no Cairn that was started from a disk; write the image to a stick, and start the machine from that")
+	}
+	state, err := bootloader.New(bootloader.Dir{Path: bootloader.Mount}).Read()
+	if err != nil {
+		return nil, err
+	}
+	if state.Trial != slot.None {
+		return nil, errors.New("an upgrade of this system is on trial; install when it has ended")
+	}
+	var root unix.Stat_t
+	if err := unix.Stat("/", &root); err != nil {
+		return nil, err
+	}
+	own, err := blockdev.ReadDisk(disk)
+	if err != nil {
+		return nil, err
+	}
+	s := &System{disk: disk, slot: slot.Slot(name), root: fmt.Sprintf("/dev/dm-%d", unix.Minor(root.Dev)), table: partition.Table(has(own, partition.BIOS))}
+	if seeds := sources.Seeds(bootloader.Mount); len(seeds) > 0 {
+		if s.seed, err = os.ReadFile(seeds[0]); err != nil {
+			return nil, err
+		}
+	}
+	id, _ := os.ReadFile("/etc/machine-id") // without it two sticks count as one
+	hash, _ := line.Get("cairn.roothash")
+	s.stamp = fmt.Sprintf("%x\n", sha256.Sum256(fmt.Append(id, hash, s.seed)))
+	return s, nil
+}
+
+// HasSeed reports whether the system has a document to pass on.
+func (s *System) HasSeed() bool { return s.seed != nil }
+
+// Options say how to install.
+type Options struct {
+	Erase  bool   // also a disk that holds Cairn
+	Config []byte // becomes seed/config.yaml; nil: the disk keeps its own, or gets the system's
+	// Progress gets a line for each step, and every few seconds of a long one.
+	Progress func(string)
+}
+
+// Install puts the system on d. It can be called again after any error.
+func (s *System) Install(ctx context.Context, d Disk, o Options) (err error) {
+	if err := s.Fits(d); err != nil {
+		return err
+	}
+	w, err := s.open(d, o.Progress)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, w.close()) }()
+	if d.Holds != Cairn || o.Erase {
+		err = w.erase(ctx)
+	} else {
+		err = w.repair()
+	}
+	if err != nil {
+		return err
+	}
+	return withSystem(d, 0, func(dir string) error { return s.fill(ctx, w, dir, o) })
+}
+
+// fill writes seed and slot of a disk that has its partitions. Its CAIRN_SYS is mounted at dir.
+func (s *System) fill(ctx context.Context, w *writer, dir string, o Options) error {
+	// First of all: the seed may say cairn.install, which the installed system must not follow.
+	marker := filepath.Join(dir, bootloader.Installed)
+	if err := atomicfile.Write(marker, nil, 0o600); err != nil {
+		return err
+	}
+	selector := bootloader.New(bootloader.Dir{Path: dir})
+	state, err := selector.Repair(slot.A)
+	if err == nil && state.Trial != slot.None {
+		state, err = selector.RollBack()
+	}
+	if err != nil {
+		return err
+	}
+	to := state.Confirmed
+	if w.holdsSystem(to) {
+		to = to.Other()
+	}
+	document := o.Config
+	if document == nil && len(sources.Seeds(dir)) == 0 {
+		document = s.seed
+	}
+	if document != nil {
+		seed := filepath.Join(dir, "seed")
+		if err := errors.Join(os.MkdirAll(seed, 0o700), atomicfile.Write(filepath.Join(seed, "config.yaml"), document, 0o600)); err != nil {
+			return err
+		}
+	}
+	if err := w.writeSlot(ctx, to); err != nil {
+		return err
+	}
+	if to != state.Confirmed {
+		if _, err := selector.Adopt(to); err != nil {
+			return err
+		}
+	}
+	return atomicfile.Write(marker, []byte(s.stamp), 0o600)
+}
+
+// Installed reports whether this very system has been installed on d, to the end.
+func (s *System) Installed(d Disk) bool {
+	return d.Holds == Cairn && withSystem(d, unix.MS_RDONLY, func(dir string) error {
+		if stamp, _ := os.ReadFile(filepath.Join(dir, bootloader.Installed)); string(stamp) != s.stamp {
+			return errors.New("another installation")
+		}
+		return nil
+	}) == nil
+}
+
+// withSystem mounts the CAIRN_SYS of d while use runs.
+func withSystem(d Disk, flags uintptr, use func(dir string) error) error {
+	devices, err := blockdev.List()
+	if err != nil {
+		return err
+	}
+	system, err := blockdev.ByName(devices, d.Name, partition.System)
+	if err != nil {
+		return err
+	}
+	dir, err := os.MkdirTemp("/run/cairn", "install-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(dir)
+	m := mount.Mount{Source: system.Path(), Target: dir, Type: "vfat", Flags: flags | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC, Data: "umask=0077"}
+	if err := m.Apply("/"); err != nil {
+		return err
+	}
+	return errors.Join(use(dir), unix.Unmount(dir, 0))
+}

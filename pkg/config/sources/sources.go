@@ -1,0 +1,118 @@
+// Package sources finds the documents that configure a machine.
+package sources
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
+)
+
+// Places of the documents on a machine.
+const (
+	System   = "/run/cairn/sys" // the partition CAIRN_SYS
+	Seed     = System + "/seed/config.yaml"
+	Owner    = "/var/lib/cairn/config.yaml"
+	UserData = "/var/lib/cairn/config/user-data" // the copy of a data source's document
+	Dir      = "/var/lib/cairn/config.d"
+	// Trial takes the place of Owner while it exists. It is in memory, so no boot finds it.
+	Trial = "/run/cairn/config-on-trial.yaml"
+	// Effective is the merged document, which init writes for the other processes.
+	Effective = "/run/cairn/config.yaml"
+)
+
+// Find returns the documents below root and the kernel command line. Later ones win. The warnings name files that look like
+// documents and are not read. Beside an error it returns the documents that it could read.
+func Find(root string, line cmdline.Line) (all []config.Source, warnings []string, err error) {
+	add := func(path string) {
+		s, bad := config.ReadSource(path)
+		if bad == nil {
+			all = append(all, s)
+		} else if !errors.Is(bad, fs.ErrNotExist) {
+			err = errors.Join(err, bad)
+		}
+	}
+	seeds := Seeds(filepath.Join(root, System))
+	for i, path := range seeds {
+		switch {
+		case i == 0 && path != filepath.Join(root, Seed):
+			warnings = append(warnings, path+" is read in the place of seed/config.yaml; give it that name")
+			if len(seeds) > 1 {
+				err = fmt.Errorf("%s: the seed has several documents, and none is seed/config.yaml; give one that name", strings.Join(seeds, ", "))
+			}
+		case i > 0:
+			warnings = append(warnings, path+" is not read: the seed has one document, seed/config.yaml")
+			continue
+		}
+		add(path)
+	}
+	for _, path := range files(filepath.Join(root, System, "seed")) {
+		if name := strings.ToLower(filepath.Base(path)); !meant(name) && name != "readme.txt" {
+			warnings = append(warnings, path+" is not read: the seed's document is seed/config.yaml")
+		}
+	}
+	all = append(all, config.CommandLine(line))
+	add(filepath.Join(root, Owner))
+	add(filepath.Join(root, UserData))
+	for _, path := range files(filepath.Join(root, Dir)) {
+		if ext := filepath.Ext(path); ext == ".yaml" || ext == ".yml" {
+			add(path)
+		} else {
+			warnings = append(warnings, path+" is not read: its name must end in .yaml")
+		}
+	}
+	if s, err := config.ReadSource(filepath.Join(root, Trial)); err == nil {
+		all = WithOwners(all, root, s)
+	}
+	for _, path := range files(filepath.Join(root, filepath.Dir(Owner))) {
+		if name := filepath.Base(path); name != filepath.Base(Owner) && strings.HasPrefix(name, "config.y") {
+			warnings = append(warnings, path+" is not read: its name must be "+filepath.Base(Owner))
+		}
+	}
+	return all, warnings, err
+}
+
+// WithOwners returns what Find has found, with s in the place of Owner or Trial.
+func WithOwners(all []config.Source, root string, s config.Source) []config.Source {
+	all = slices.DeleteFunc(all, func(have config.Source) bool {
+		return have.Name == filepath.Join(root, Owner) || have.Name == filepath.Join(root, Trial)
+	})
+	return slices.Insert(all, 1+slices.IndexFunc(all, func(have config.Source) bool { return have.Name == config.CommandLineName }), s)
+}
+
+// Seeds returns the files on a mounted CAIRN_SYS that their owner may have meant as seed/config.yaml, that one first.
+func Seeds(system string) (paths []string) {
+	for _, path := range slices.Concat(files(filepath.Join(system, "seed")), files(system)) {
+		switch name := strings.ToLower(filepath.Base(path)); {
+		case name == "config.yaml" && filepath.Dir(path) != system: // FAT ignores case
+			paths = slices.Insert(paths, 0, filepath.Join(system, "seed/config.yaml"))
+		case meant(name):
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+// meant reports whether a file's name is that of a document, also with the .txt that an editor added. A name such as config.yaml.off
+// is not: its owner has put the document aside.
+func meant(name string) bool {
+	name = strings.TrimSuffix(name, ".txt")
+	return strings.HasSuffix(name, ".yaml") || strings.HasSuffix(name, ".yml") || name == "user-data"
+}
+
+// files lists the files in dir by name, without hidden ones: macOS leaves ._config.yaml beside config.yaml.
+func files(dir string) (paths []string) {
+	entries, _ := os.ReadDir(dir) // a folder that is missing has none
+	for _, e := range entries {
+		if !e.IsDir() && !strings.HasPrefix(e.Name(), ".") {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
+}

@@ -1,0 +1,53 @@
+package sources
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
+)
+
+func TestFind(t *testing.T) {
+	const seed = System + "/seed/"
+	for _, tt := range []struct {
+		files, read []string
+		said        string // a part of the warnings and the error
+	}{
+		{[]string{Seed, seed + "README.TXT", seed + "._config.yaml", System + "/config.txt"}, []string{Seed}, ""},
+		{[]string{seed + "config.yml"}, []string{seed + "config.yml"}, "give it that name"},
+		{[]string{seed + "config.yaml.txt"}, []string{seed + "config.yaml.txt"}, "give it that name"},
+		{[]string{System + "/user-data"}, []string{System + "/user-data"}, "give it that name"},
+		{[]string{seed + "config.yaml.off"}, nil, "config.yaml.off is not read"},
+		{[]string{Seed, seed + "a.yaml"}, []string{Seed}, "a.yaml is not read"},
+		{[]string{seed + "a.yaml", seed + "b.yaml"}, []string{seed + "a.yaml"}, "several documents"},
+		{[]string{Dir + "/b.yml", Dir + "/a.yaml", UserData, Owner, Seed}, []string{Seed, Owner, UserData, Dir + "/a.yaml", Dir + "/b.yml"}, ""},
+		{[]string{"/var/lib/cairn/config.yml"}, nil, "its name must be config.yaml"},
+	} {
+		root := t.TempDir()
+		for _, name := range tt.files {
+			if err := os.MkdirAll(filepath.Dir(root+name), 0o700); err != nil {
+				t.Fatal(err)
+			}
+			if err := os.WriteFile(root+name, []byte("{}"), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		all, said, err := Find(root, cmdline.Line{})
+		if err != nil {
+			said = append(said, err.Error())
+		}
+		var read []string
+		for _, s := range all {
+			if s.Name != config.CommandLineName {
+				read = append(read, strings.TrimPrefix(s.Name, root))
+			}
+		}
+		text := strings.Join(said, "\n")
+		if strings.Join(read, " ") != strings.Join(tt.read, " ") || !strings.Contains(text, tt.said) || tt.said == "" && text != "" {
+			t.Errorf("of %q: read %q and said %q; want %q and %q", tt.files, read, text, tt.read, tt.said)
+		}
+	}
+}
