@@ -130,7 +130,6 @@ applets_without:
   - init
   - linuxrc
   - loadkmap
-  - login
   - passwd
   - poweroff
   - reboot

@@ -21,13 +21,9 @@ var bad = []struct{ name, text, want string }{
 	{"no fuzz in new keys", "cairn:\n  network:\n    nameserver: [10.0.0.1]\n", "3: cairn.network.nameserver: unknown key; did you mean nameservers?"},
 	{"hyphen", "run-cmd: [a]\n", "1: run-cmd: unknown key; did you mean run_cmd?"},
 	{"misplaced", "labels: {a: b}\ncairn:\n  hostname: a\n", "1: labels: unknown key here; it belongs below cairn\n3: cairn.hostname: unknown key here; it belongs to the top level"},
-	{"k3OS key", "boot_cmd: [a]\nk3os: {password: hunter2, install: {}}\n",
-		"1: boot_cmd: not supported; use run_cmd, which runs once the network is up\n" +
-			"2: cairn.password: not supported: no account has a password; use ssh_authorized_keys\n" +
-			"2: cairn.install: not supported yet"},
 	{"wifi", "cairn:\n  wifi:\n  - {name: shop, passphrase: hunter2}\n  - {passphrase: long enough}\n",
 		"3: cairn.wifi[0].passphrase: want 8 to 63 ASCII characters, or 64 hexadecimal digits\n4: cairn.wifi[1]: want the network's name"},
-	{"odd key", "\"a\\nb\": 1\n", `1: "a\nb": unknown key; known here: hostname, ssh_authorized_keys, write_files, run_cmd, cairn`},
+	{"odd key", "\"a\\nb\": 1\n", `1: "a\nb": unknown key; known here: hostname, ssh_authorized_keys, write_files, init_cmd, boot_cmd, run_cmd, cairn`},
 	{"duplicate", "hostname: a\nrun_cmd: [b]\nhostname: c\n", "3: hostname: given twice, first on line 1"},
 	{"duplicate by spelling", "run_cmd: [a]\nruncmd: [b]\n", "2: run_cmd: given twice, first as run_cmd on line 1"},
 	{"duplicate label", "cairn:\n  labels:\n    a: x\n    a: y\n", "4: cairn.labels.a: given twice, first on line 3"},
@@ -44,7 +40,7 @@ var bad = []struct{ name, text, want string }{
 	{"alias", "a: &h b\nhostname: *h\n", "1: anchors (&name) are not supported: write the value out where it is used"},
 	{"alias without anchor", "cairn:\n  token: *hunter2\n", "aliases (*name) are not supported: write the value out"},
 	{"tag", "hostname: !secret a\n", `1: tag "!secret" is not supported`},
-	{"binary", "cairn:\n  token: !!binary aGVsbG8=\n", `2: tag "!!binary" is not supported`},
+	{"binary", "cairn:\n  token: !!binary /w==\n", "2: cairn.token: want text in base64 after !!binary"},
 	{"set", "cairn: !!set {a}\n", `1: tag "!!set" is not supported`},
 	// Types
 	{"list for text", "hostname: [a]\n", "1: hostname: want text, got a list"},
@@ -54,23 +50,21 @@ var bad = []struct{ name, text, want string }{
 	{"list for mapping", "cairn:\n  labels:\n  - a=b\n", "3: cairn.labels: want keys and values, got a list"},
 	{"mapping for list", "run_cmd: {a: b}\n", "1: run_cmd: want a list, got keys and values"},
 	{"text for list of mappings", "write_files: /etc/motd\n", "1: write_files: want a list, got text"},
-	{"text in list of mappings", "write_files:\n- /etc/motd\n-\n", "2: write_files[0]: want keys and values, got text\n3: write_files[1]: an empty entry"},
+	{"text in list of mappings", "write_files:\n- /etc/motd\n-\n", "2: write_files[0]: want keys and values, got text\n3: write_files[1]: an empty entry; delete it"},
 	{"list in list", "run_cmd:\n- [sh, -c, a]\n", "2: run_cmd[0]: want text, got a list"},
-	{"no value", "hostname:\ncairn: {labels: {a: }}\nrun_cmd: [~]\n", "1: hostname: no value; write \"\" for an empty one, or delete the key\n" +
-		"2: cairn.labels.a: no value; write \"\" for an empty one, or delete the key\n3: run_cmd[0]: no value; write \"\" for an empty one, or delete the key"},
+	{"no value", "hostname:\ncairn: {labels: {a: }}\nrun_cmd: [~]\n", "1: hostname: no value; give one, or delete the key\n3: run_cmd[0]: an empty entry; delete it"},
 	{"bool", "cairn: {network: {interfaces: {eth0: {dhcp: yes}}}}\n", `1: cairn.network.interfaces.eth0.dhcp: want true or false, got "yes"`},
 	{"int", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 1.5e3}}}}\n", `1: cairn.network.interfaces.eth0.mtu: want a whole number, got "1.5e3"`},
 	{"int overflow", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 99999999999999999999}}}}\n", `1: cairn.network.interfaces.eth0.mtu: want a whole number, got "99999999999999999999"`},
 	{"octal int", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 01400}}}}\n", `1: cairn.network.interfaces.eth0.mtu: want a whole number, got "01400"`},
 	// Values
 	{"hostname", "hostname: Till_07\n", `1: hostname: want at most 63 lower-case letters, digits and - . (RFC 1123), got "Till_07"`},
-	{"hostname empty", "hostname: ''\n", `1: hostname: want at most 63 lower-case letters, digits and - . (RFC 1123), got ""`},
 	{"hostname dash", "hostname: -a\n", `1: hostname: want at most 63 lower-case letters, digits and - . (RFC 1123), got "-a"`},
 	{"hostname newline", "hostname: \"a\\n\"\n", `1: hostname: want at most 63 lower-case letters, digits and - . (RFC 1123), got "a\n"`},
 	{"zero byte", "run_cmd: [\"a\\0b\"]\n", "1: run_cmd[0]: want text without a zero byte"},
-	{"ssh link", "ssh_authorized_keys: ['github:storeops']\n", `1: ssh_authorized_keys[0]: keys behind a link are not supported yet; want the public key itself`},
-	{"ssh key", "ssh_authorized_keys:\n- ssh-ed25519 AAAA\n", `2: ssh_authorized_keys[0]: want a public key such as: ssh-ed25519 AAAA... comment`},
-	{"ssh key type", "ssh_authorized_keys:\n- " + strings.Replace(key, "ed25519", "rsa", 1) + "\n", `2: ssh_authorized_keys[0]: want a public key such as: ssh-ed25519 AAAA... comment`},
+	{"ssh link", "ssh_authorized_keys: ['github:../x']\n", `1: ssh_authorized_keys[0]: want a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
+	{"ssh key", "ssh_authorized_keys:\n- ssh-ed25519 AAAA\n", `2: ssh_authorized_keys[0]: want a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
+	{"ssh key type", "ssh_authorized_keys:\n- " + strings.Replace(key, "ed25519", "rsa", 1) + "\n", `2: ssh_authorized_keys[0]: want a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
 	{"ssh private key", "ssh_authorized_keys:\n- |\n  -----BEGIN OPENSSH PRIVATE KEY-----\n  hunter2\n", "2: ssh_authorized_keys[0]: this looks like a private key; want the public one"},
 	{"file path", "write_files:\n- {path: etc/motd}\n- {path: /etc/../motd}\n- {path: /}\n- {content: a}\n",
 		"2: write_files[0].path: want an absolute path without . and .., got \"etc/motd\"\n" +
@@ -109,10 +103,9 @@ var bad = []struct{ name, text, want string }{
 		"2: cairn.environment.a-b: bad key: want a variable's name: letters, digits and _\n2: cairn.environment.PASS: want one line"},
 	{"interface name", "cairn: {network: {interfaces: {a/b: {dhcp: true}}}}\n", "1: cairn.network.interfaces.a/b: bad key: want an interface's name: at most 15 letters, digits and . _ -"},
 	{"interface empty", "cairn:\n  network:\n    interfaces:\n      eth0: {dhcp: false}\n", "4: cairn.network.interfaces.eth0: want dhcp: true or addresses"},
-	{"interface both", "cairn:\n  network:\n    interfaces:\n      eth0: {dhcp: true, addresses: [10.0.0.1/8]}\n", "4: cairn.network.interfaces.eth0.addresses: an IPv4 address beside dhcp: true; want one of the two"},
 	{"address without prefix", "cairn: {network: {interfaces: {eth0: {addresses: 10.0.0.1}}}}\n", `1: cairn.network.interfaces.eth0.addresses: want an address with its prefix length such as 192.0.2.7/24, got "10.0.0.1"`},
 	{"address prefix", "cairn: {network: {interfaces: {eth0: {addresses: [10.0.0.1/33]}}}}\n", `1: cairn.network.interfaces.eth0.addresses[0]: want an address with its prefix length such as 192.0.2.7/24, got "10.0.0.1/33"`},
-	{"gateway outside", "cairn: {network: {interfaces: {eth0: {addresses: [10.0.0.2/24], gateway: 10.0.1.1}}}}\n", `1: cairn.network.interfaces.eth0.gateway: is in no network of addresses, got "10.0.1.1"`},
+	{"gateway alone", "cairn: {network: {interfaces: {eth0: {addresses: ['fd00::2/64'], gateway: 10.0.1.1}}}}\n", `1: cairn.network.interfaces.eth0.gateway: want an address of its family among addresses, got "10.0.1.1"`},
 	{"route", "cairn: {network: {interfaces: {eth0: {dhcp: true, routes: [{to: 10.0.0.1/8, via: 10.0.0.2}, {to: 10.0.0.0/8}, {to: '2001:db8::/32', via: 10.0.0.1}, {to: 10.0.0.0/8, via: 10.0.0.1, metric: -1}]}}}}\n",
 		`1: cairn.network.interfaces.eth0.routes[0].to: want a network such as 10.0.0.0/8, without bits below the prefix, got "10.0.0.1/8"` + "\n" +
 			"1: cairn.network.interfaces.eth0.routes[1]: want via, the next hop\n1: cairn.network.interfaces.eth0.routes[2].via: IPv4 and IPv6 in one route\n" +
@@ -141,7 +134,7 @@ func each(format string, values ...string) []string {
 }
 
 func TestBad(t *testing.T) {
-	for _, tt := range slices.Concat(bad, badCluster, badUpgrade, badHealth) {
+	for _, tt := range slices.Concat(bad, badCluster, badUpgrade, badHealth, badK3OS) {
 		t.Run(tt.name, func(t *testing.T) {
 			c, err := Parse("f", []byte(tt.text))
 			if c != nil {
@@ -225,11 +218,22 @@ func staircase(size int) string {
 
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(full))
-	for _, tt := range slices.Concat(bad, badCluster, badUpgrade, badHealth) {
+	for _, tt := range slices.Concat(bad, badCluster, badUpgrade, badHealth, badK3OS) {
 		f.Add([]byte(tt.text))
 	}
 	f.Add([]byte(k3sDocument))
+	for _, name := range k3osFiles(f) {
+		f.Add(k3osFile(f, name).Data)
+	}
+	for _, tt := range translations {
+		f.Add([]byte(tt.text))
+	}
 	f.Fuzz(func(t *testing.T, data []byte) {
+		if _, text, err := Salvage([]Source{{Name: "f", Data: data}}).Reachable(); err != nil {
+			t.Fatal(err)
+		} else if _, err := Parse("reachable", text); err != nil {
+			t.Fatalf("cairnd would not start: %v\n%s", err, text)
+		}
 		c, err := Parse("f", data)
 		var problems Problems
 		switch {
@@ -239,7 +243,7 @@ func FuzzParse(f *testing.F) {
 			round(t, c)
 			_, text, err := Merge([]Source{{Name: "f\n: -", Data: data}})
 			if err != nil {
-				t.Fatal(err)
+				return // it asks more of an owner than Parse does of a machine
 			}
 			again, err := Parse("merged", text)
 			if diff := cmp.Diff(c, again, cmpopts.EquateEmpty()); diff != "" || err != nil {

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/config/component"
 )
 
 // checks has the checks that the tags "check" and "keys" name. Each returns "", or what the value must be. The caller
@@ -43,7 +44,13 @@ var checks = map[string]func(string) string{
 	"domain":      domain,
 	"timeZone":    timeZone,
 	"variable":    matches(`^[A-Za-z_][A-Za-z0-9_]*$`, "want a variable's name: letters, digits and _"),
-	"interface":   matches(`^[A-Za-z0-9_.-]{1,15}$`, "want an interface's name: at most 15 letters, digits and . _ -"),
+	"interface":   func(v string) string { return unless(v == Others, interfaceName(v)) },
+	"member":      interfaceName,
+	"driver":      matches(`^[A-Za-z0-9_-]{1,55}$`, "want the name of a driver such as r8169"),
+	"bondMode":    matches(`^(active-backup|802\.3ad|balance-(rr|xor|tlb|alb))$`, "want active-backup, 802.3ad, or balance-rr, -xor, -tlb or -alb"),
+	"password":    password,
+	"dataSource":  matches(`^[a-z0-9]{1,32}$`, "want "+DataCD),
+	"device":      matches(`^(ask|/dev/[!-~]+)$`, "want a whole disk such as /dev/sda, or ask"),
 	"mac":         mac,
 	"prefix":      prefix,
 	"network":     network,
@@ -65,7 +72,12 @@ var checks = map[string]func(string) string{
 	"battery":         battery,
 	"podSecurity":     matches(`^(privileged|baseline|restricted)$`, "want privileged, baseline or restricted"),
 	"certificateLife": certificateLife,
-	"componentArg":    componentArg,
+
+	component.APIServer:         argumentOf(component.APIServer),
+	component.ControllerManager: argumentOf(component.ControllerManager),
+	component.Scheduler:         argumentOf(component.Scheduler),
+	component.Kubelet:           argumentOf(component.Kubelet),
+	component.Proxy:             argumentOf(component.Proxy),
 
 	"registry":    registry,
 	"mirror":      mirror,
@@ -151,32 +163,53 @@ func encoding(v string) string {
 	return unless(ok, "want b64, gz or gz+b64")
 }
 
-// sshKey wants a line of authorized_keys(5): options if any, the type, the key in base64, a comment if any.
-func sshKey(v string) string {
-	const want = "want a public key such as: ssh-ed25519 AAAA... comment"
-	for _, form := range []string{"github:", "gitlab:", "http://", "https://"} {
-		if strings.HasPrefix(v, form) {
-			return "keys behind a link are not supported yet; want the public key itself"
-		}
+var cryptHash = matches(`^\$[156]\$(rounds=[0-9]+\$)?[./0-9A-Za-z]{1,16}\$[./0-9A-Za-z]{22,86}$`,
+	"begins with $, so want a hash by SHA-512, SHA-256 or MD5, as `openssl passwd -6` prints it")
+
+// password wants text, or a hash that busybox's login can compare.
+func password(v string) string {
+	if strings.HasPrefix(v, "$") {
+		return cryptHash(v)
 	}
+	return oneLine(v)
+}
+
+var forgeAccount = compiled(`^(github|gitlab):([A-Za-z0-9_][A-Za-z0-9_.-]*)$`)
+
+// KeyURL returns where the keys of an entry of ssh_authorized_keys are: github:NAME, gitlab:NAME or a URL. It returns ""
+// for a key itself.
+func KeyURL(entry string) string {
+	if m := forgeAccount().FindStringSubmatch(entry); m != nil {
+		return "https://" + m[1] + ".com/" + m[2] + ".keys"
+	}
+	if webURL(entry) == "" {
+		return entry
+	}
+	return ""
+}
+
+func sshKey(v string) string {
 	if strings.Contains(v, "PRIVATE KEY") {
 		return "this looks like a private key; want the public one"
 	}
+	return unless(KeyURL(v) != "" || IsPublicKey(v), "want a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL")
+}
+
+// IsPublicKey reports whether v is a line of authorized_keys(5): options if any, the type, the key in base64, a comment if
+// any.
+func IsPublicKey(v string) bool {
 	words := strings.Fields(v)
 	at := slices.IndexFunc(words, func(w string) bool { return slices.Contains(keyTypes, w) })
-	if oneLine(v) != "" || at < 0 || at+1 >= len(words) {
-		return want
+	if oneLine(strings.TrimSpace(v)) != "" || at < 0 || at+1 >= len(words) {
+		return false
 	}
 	blob, err := base64.StdEncoding.DecodeString(words[at+1])
 	if err != nil || len(blob) < 4 {
-		return want
+		return false
 	}
 	// The blob starts with its own type, RFC 4253 section 6.6.
 	n := binary.BigEndian.Uint32(blob)
-	if uint64(n) >= uint64(len(blob)-4) || string(blob[4:4+n]) != words[at] {
-		return want
-	}
-	return ""
+	return uint64(n) < uint64(len(blob)-4) && string(blob[4:4+n]) == words[at]
 }
 
 var keyTypes = []string{

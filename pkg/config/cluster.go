@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"net"
 	"net/netip"
 	"net/url"
@@ -13,6 +14,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cairn-os/cairn/pkg/cluster/token"
+	"github.com/cairn-os/cairn/pkg/config/component"
 )
 
 // The roles of a machine.
@@ -37,6 +39,12 @@ type Cluster struct {
 	VirtualIP string `yaml:"virtual_ip,omitempty" check:"nodeIP"`
 	// NodeIP are the machine's addresses to use, one per family. Empty: those of the default route.
 	NodeIP []string `yaml:"node_ip,omitempty" check:"nodeIP"`
+	// UniqueName adds a suffix of this machine's own to the hostname, so that machines can share one document.
+	UniqueName bool `yaml:"unique_name,omitempty"`
+	// NodeInterface is the interface whose addresses to use where NodeIP names none.
+	NodeInterface string `yaml:"node_interface,omitempty" check:"member"`
+	// ExternalIP are addresses, one per family, by which the world reaches the machine through a router. They are in its Node.
+	ExternalIP []string `yaml:"external_ip,omitempty" check:"nodeIP"`
 	// Zone is the machine's failure domain. The store spreads its voters over the zones. It must be a valid label
 	// value.
 	Zone string `yaml:"zone,omitempty" check:"labelValue"`
@@ -50,11 +58,11 @@ type Cluster struct {
 	// Security Standards of Kubernetes. Empty: baseline.
 	PodSecurity string `yaml:"pod_security,omitempty" check:"podSecurity"`
 	// Arguments for the components, "name=value" or "name". They follow Cairn's own.
-	KubeAPIServerArgs         []string `yaml:"kube_apiserver_args,omitempty" check:"componentArg"`
-	KubeControllerManagerArgs []string `yaml:"kube_controller_manager_args,omitempty" check:"componentArg"`
-	KubeSchedulerArgs         []string `yaml:"kube_scheduler_args,omitempty" check:"componentArg"`
-	KubeletArgs               []string `yaml:"kubelet_args,omitempty" check:"componentArg"`
-	KubeProxyArgs             []string `yaml:"kube_proxy_args,omitempty" check:"componentArg"`
+	KubeAPIServerArgs         []string `yaml:"kube_apiserver_args,omitempty" check:"kube-apiserver"`
+	KubeControllerManagerArgs []string `yaml:"kube_controller_manager_args,omitempty" check:"kube-controller-manager"`
+	KubeSchedulerArgs         []string `yaml:"kube_scheduler_args,omitempty" check:"kube-scheduler"`
+	KubeletArgs               []string `yaml:"kubelet_args,omitempty" check:"kubelet"`
+	KubeProxyArgs             []string `yaml:"kube_proxy_args,omitempty" check:"kube-proxy"`
 }
 
 // Defaults of a cluster.
@@ -157,8 +165,8 @@ func prefixes(texts []string) []netip.Prefix {
 func serverURL(v string) string {
 	const want = "want https://HOST or https://HOST:6443 of a server that is up, and nothing after it"
 	u, err := url.Parse(v)
-	if err != nil || u.Scheme != "https" || u.User != nil || u.Path != "" || u.RawQuery != "" || u.ForceQuery || strings.Contains(v, "#") ||
-		host(u.Hostname()) != "" || u.Host != u.Hostname() && strings.HasSuffix(u.Host, ":") {
+	if err != nil || u.Scheme != "https" || u.User != nil || u.Path != "" && u.Path != "/" || u.RawQuery != "" || u.ForceQuery || strings.Contains(v, "#") ||
+		host(strings.ReplaceAll(u.Hostname(), "_", "x")) != "" || u.Host != u.Hostname() && strings.HasSuffix(u.Host, ":") {
 		return want
 	}
 	if a, err := netip.ParseAddr(u.Hostname()); err == nil && (a.Zone() != "" || a.IsUnspecified()) {
@@ -224,11 +232,16 @@ func battery(v string) string {
 	return unless(batteries[v] != "", "want one of "+strings.Join(own, ", "))
 }
 
-var componentArg = matches(`^[a-z][a-z0-9-]*(=[^\n\r]*)?$`, "want the name of an argument and its value, name=value, without -- before it")
+var argumentForm = matches(`^[a-z][a-z0-9-]*(=[^\n\r]*)?$`, "want the name of an argument and its value, name=value, without -- before it")
+
+// argumentOf returns the check of a component's arguments.
+func argumentOf(name string) func(string) string {
+	return func(v string) string { return cmp.Or(argumentForm(v), component.Check(name, v)) }
+}
 
 // wholeCluster checks that the entries of some lists differ.
 func wholeCluster(r *reader, n *yaml.Node, path string) {
-	for _, key := range []string{"pod_cidr", "service_cidr", "node_ip"} {
+	for _, key := range []string{"pod_cidr", "service_cidr", "node_ip", "external_ip"} {
 		r.differ(n, path, key, "a second IPv%s one; want one of each family", func(v string) string {
 			if strings.Contains(v, ":") {
 				return "6"
@@ -237,7 +250,7 @@ func wholeCluster(r *reader, n *yaml.Node, path string) {
 		})
 	}
 	for _, f := range fields(reflect.TypeFor[Cluster]()) {
-		if f.check == "componentArg" {
+		if strings.HasSuffix(f.name, "_args") {
 			r.differ(n, path, f.name, "%s is given twice; want one value", func(v string) string {
 				name, _, _ := strings.Cut(v, "=")
 				return name

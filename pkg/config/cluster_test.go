@@ -19,7 +19,7 @@ var badCluster = []struct{ name, text, want string }{
 	{"role without server", "cairn:\n  token: hunter2\n  role: witness\n", "3: cairn.role: a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server"},
 	{"server without token", "cairn:\n  server_url: https://a\n", "2: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token show agent` prints it there"},
 	{"server_url", "cairn: {token: hunter2, server_url: 'http://a:6443'}\n", `1: cairn.server_url: want https://HOST or https://HOST:6443 of a server that is up, and nothing after it, got "http://a:6443"`},
-	{"server_url path", "cairn: {token: hunter2, server_url: 'https://a:6443/'}\n", `1: cairn.server_url: want https://HOST or https://HOST:6443 of a server that is up, and nothing after it, got "https://a:6443/"`},
+	{"server_url path", "cairn: {token: hunter2, server_url: 'https://a:6443/x'}\n", `1: cairn.server_url: want https://HOST or https://HOST:6443 of a server that is up, and nothing after it, got "https://a:6443/x"`},
 	{"token of half a pin", "cairn:\n  token: K10abc::server:hunter2\n", "2: cairn.token: the token's CA hash has 3 characters or others than 0-9a-f; want 64: copy it again, whole; want K10<64 hexadecimal digits>::ID:SECRET, as `cairnctl token` prints it, or a secret that does not begin with K10"},
 	{"token without id", "cairn:\n  token: " + pin + "hunter2\n", "2: cairn.token: the token begins with K10 but has no \"::\" after the CA's hash: copy it again, whole; want K10<64 hexadecimal digits>::ID:SECRET, as `cairnctl token` prints it, or a secret that does not begin with K10"},
 	{"pod_cidr", "cairn:\n  cluster:\n    pod_cidr: [10.0.0.1/16, 10.0.0.0/25, 'fd00::/40', '::ffff:10.0.0.0/112']\n",
@@ -52,23 +52,23 @@ var badCluster = []struct{ name, text, want string }{
 	{"datastore of an agent", "cairn:\n  server_url: https://a\n  token: hunter2\n  datastore:\n    endpoint: postgres://u:hunter2@db/x\n",
 		"5: cairn.datastore.endpoint: only servers talk to the datastore, and this machine is of the role agent"},
 	// k3s_args
-	{"k3s argument", "k3os:\n  k3s_args:\n  - server\n  - --snapshotter=hunter2\n", "4: cairn.k3s_args[1]: --snapshotter of k3s is not taken over; see the keys of cairn.cluster"},
+	{"k3s argument", "k3os:\n  k3s_args:\n  - server\n  - --snapshotter=hunter2\n", "4: cairn.k3s_args[1]: --snapshotter: Cairn has nothing that does this; remove it, or see `cairnctl help k3os`"},
 	{"k3s words", "k3os: {k3s_args: server --token hunter2}\n", "1: cairn.k3s_args[0]: want server or agent first and then k3s's arguments, each an entry that begins with --"},
 	{"k3s command", "k3os: {k3s_args: [etcd-snapshot]}\n", "1: cairn.k3s_args[0]: want server or agent first and then k3s's arguments, each an entry that begins with --"},
 	{"k3s no value", "k3os: {k3s_args: [--token, --cluster-init]}\n", "1: cairn.k3s_args[0]: --token wants a value, after = or as the next entry"},
 	{"k3s no value at the end", "k3os: {k3s_args: [server, --token]}\n", "1: cairn.k3s_args[1]: --token wants a value, after = or as the next entry"},
-	{"k3s switch", "k3os: {k3s_args: [--cluster-init=yes]}\n", "1: cairn.k3s_args[0]: --cluster-init is true or false"},
-	{"k3s values", "k3os:\n  k3s_args:\n  - --cluster-cidr=10.0.0.1/8\n  - --token\n  - hunter2 x\n  - --node-label=-a=b\n  - --disable=coredns,x\n  - --kubelet-arg=--v=2\n",
+	{"k3s switch", "k3os: {k3s_args: [--cluster-init=maybe]}\n", "1: cairn.k3s_args[0]: --cluster-init: want true or false"},
+	{"k3s values", "k3os:\n  k3s_args:\n  - --cluster-cidr=10.0.0.1/8\n  - --token\n  - hunter2 x\n  - --node-label=-a=b\n  - --disable=coredns,x\n  - --kubelet-arg=--V=2\n",
 		`3: cairn.k3s_args[0]: --cluster-cidr: want a network such as 10.42.0.0/16, of /24 or larger, or an IPv6 one of /48 to /64, got "10.0.0.1/8"` + "\n" +
 			"4: cairn.k3s_args[1]: --token: want 1 to 512 letters, digits and signs without a space\n" +
 			"6: cairn.k3s_args[3]: --node-label: bad key: want at most 63 letters, digits and - _ . with a letter or digit at both ends\n" +
 			`7: cairn.k3s_args[4]: --disable: want one of dns, flannel, helm, local-storage, metrics-server, network-policy, servicelb, traefik, got "x"` + "\n" +
-			`8: cairn.k3s_args[5]: --kubelet-arg: want the name of an argument and its value, name=value, without -- before it, got "--v=2"`},
-	{"k3s twice", "k3os: {k3s_args: [--flannel-backend=none, --flannel-backend=vxlan]}\n", "1: cairn.k3s_args[1]: --flannel-backend: given twice, with another value"},
+			`8: cairn.k3s_args[5]: --kubelet-arg: want the name of an argument and its value, name=value, without -- before it, got "V=2"`},
+	{"k3s twice", "k3os: {k3s_args: [--flannel-backend=none, --flannel-backend=vxlan]}\n", "1: cairn.k3s_args[1]: --flannel-backend: cairn.cluster.flannel is given as well, with another value; want it once"},
 	{"k3s and key", "k3os:\n  server_url: https://a\n  token: hunter2\n  labels: {a: b}\n  k3s_args:\n  - agent\n  - --token=hunter22\n  - --node-label=a=c\n",
-		"7: cairn.k3s_args: cairn.token is given as well, with another value; want it once\n8: cairn.k3s_args: cairn.labels.a is given as well, with another value; want it once"},
+		"7: cairn.k3s_args[1]: --token: cairn.token is given as well, with another value; want it once\n8: cairn.k3s_args[2]: --node-label: cairn.labels.a is given as well, with another value; want it once"},
 	{"k3s and key of one decision", "cairn:\n  cluster: {pod_cidr: 10.1.0.0/16}\n  k3s_args:\n  - --cluster-cidr\n  - 10.2.0.0/16\n",
-		"4: cairn.k3s_args: cairn.cluster.pod_cidr is given as well, with another value; want it once"},
+		"4: cairn.cluster.pod_cidr[1]: a second IPv4 one; want one of each family"},
 	{"k3s and component argument", "cairn:\n  cluster: {kubelet_args: [v=1]}\n  k3s_args:\n  - --kubelet-arg=v=2\n", "4: cairn.cluster.kubelet_args[1]: v is given twice; want one value"},
 	{"k3s agent without server", "k3os:\n  k3s_args:\n  - agent\n", "3: cairn.role: a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server"},
 	{"k3s datastore", "k3os:\n  k3s_args:\n  - --datastore-certfile=/a\n", "3: cairn.datastore.cert_file: want key_file as well, the key of the certificate"},
@@ -138,7 +138,7 @@ func TestK3sArgs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"    # seed.yaml:6, k3s_args\n    flannel: wireguard\n", "  # seed.yaml:3\n  token: s3cret\n"} {
+	for _, want := range []string{"    # seed.yaml:27, k3s_args\n    flannel: wireguard\n", "  # seed.yaml:3\n  token: s3cret\n"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
@@ -180,7 +180,7 @@ func TestWhole(t *testing.T) {
 		{"datastore", "cairn:\n  datastore:\n    endpoint: postgres://u:p@h/x\n", "cairn: {server_url: 'https://a', token: x}\n", "",
 			"a.yaml:3: cairn.datastore.endpoint: only servers talk to the datastore, and this machine is of the role agent"},
 		{"k3s_args and key", "k3os:\n  k3s_args:\n  - --flannel-backend=none\n", "cairn: {cluster: {flannel: vxlan}}\n", "",
-			"a.yaml:3: cairn.k3s_args: cairn.cluster.flannel is given as well, with another value; want it once"},
+			"a.yaml:3: cairn.k3s_args[0]: --flannel-backend: cairn.cluster.flannel is given as well, with another value; want it once"},
 		{"role of k3s_args", "k3os:\n  k3s_args:\n  - agent\n", "cairn: {token: x}\n", "",
 			"a.yaml:3: cairn.role: a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server"},
 	} {
@@ -203,12 +203,12 @@ func TestCommandLineCluster(t *testing.T) {
 		cairn.cluster.pod_cidr=10.64.0.0/16 cairn.cluster.pod_cidr=fd00:64::/56 cairn.cluster.service_cidr=10.65.0.0/16 cairn.cluster.service_cidr=fd00:65::/112
 		cairn.cluster.flannel=none cairn.cluster.tls_sans=a cairn.cluster.node_ip=10.0.0.7 cairn.cluster.zone=z cairn.cluster.disable=helm
 		cairn.cluster.certificate_life=24h cairn.cluster.audit cairn.cluster.pod_security=privileged cairn.cluster.kube_apiserver_args=v=2 cairn.cluster.kube_controller_manager_args=v=2
-		cairn.cluster.kube_scheduler_args=v=2 cairn.cluster.kubelet_args="a=b c" cairn.cluster.kube_proxy_args=v=2`))})
+		cairn.cluster.kube_scheduler_args=v=2 cairn.cluster.kubelet_args="root-dir=b c" cairn.cluster.kube_proxy_args=v=2`))})
 	want := &Config{Cairn: Cairn{
 		Role: "server", ServerURL: "https://10.0.0.2", Token: pin + "::server:secret", Cluster: Cluster{
 			PodCIDR: []string{"10.64.0.0/16", "fd00:64::/56"}, ServiceCIDR: []string{"10.65.0.0/16", "fd00:65::/112"}, Flannel: "none", TLSSANs: []string{"a"},
 			NodeIP: []string{"10.0.0.7"}, Zone: "z", Disable: []string{"helm"}, CertificateLife: "24h", Audit: true, PodSecurity: "privileged",
-			KubeAPIServerArgs: []string{"v=2"}, KubeControllerManagerArgs: []string{"v=2"}, KubeSchedulerArgs: []string{"v=2"}, KubeletArgs: []string{"a=b c"}, KubeProxyArgs: []string{"v=2"},
+			KubeAPIServerArgs: []string{"v=2"}, KubeControllerManagerArgs: []string{"v=2"}, KubeSchedulerArgs: []string{"v=2"}, KubeletArgs: []string{"root-dir=b c"}, KubeProxyArgs: []string{"v=2"},
 		},
 	}}
 	if diff := cmp.Diff(want, c); diff != "" || err != nil {
@@ -257,7 +257,7 @@ func TestServerURL(t *testing.T) {
 	for v, good := range map[string]bool{
 		"https://a": true, "https://a.example.com:6443": true, "https://10.0.0.2:1": true, "https://[fd00::1]:6443": true,
 		"": false, "a": false, "https://": false, "https://a:": false, "https://a:0": false, "https://a:65536": false, "https://a:x": false, "https://u@a": false,
-		"https://a?b": false, "https://a?": false, "https://a#": false, "https://a/b": false, "https://[fe80::1%25eth0]": false, "https://a_b": false, "https://0.0.0.0": false,
+		"https://a?b": false, "https://a?": false, "https://a#": false, "https://a/b": false, "https://[fe80::1%25eth0]": false, "https://A_b:6443/": true, "https://0.0.0.0": false,
 		"HTTPS://a": true,
 	} {
 		if message := serverURL(v); (message == "") != good {

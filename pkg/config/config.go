@@ -26,12 +26,10 @@ func Load(path string) (*Config, error) {
 // are several documents. Unlike Merge, Parse accepts a short token: a machine that already runs with it must start
 // again.
 func Parse(name string, data []byte) (*Config, error) {
-	root, _, err := Source{Name: name, Data: data}.read()
-	if err != nil {
+	m := newMerger()
+	if err := m.read(Source{Name: name, Data: data}); err != nil {
 		return nil, err
 	}
-	m := newMerger()
-	m.merge(m.root, root, field{typ: reflect.TypeFor[Config]()}, name)
 	return m.finish()
 }
 
@@ -50,11 +48,20 @@ func (c *Config) Marshal() ([]byte, error) {
 	if err := root.Encode(c); err != nil {
 		return nil, fmt.Errorf("encode configuration: %w", err)
 	}
+	// Blocks are easier to read than quoted lines, but some texts do not survive in one.
+	var again Config
+	if text, err := format(&root); err == nil && yaml.Unmarshal(text, &again) == nil && reflect.DeepEqual(c, &again) {
+		return text, nil
+	}
 	return encode(&root)
 }
 
 func encode(root *yaml.Node) ([]byte, error) {
 	quoteLines(root)
+	return format(root)
+}
+
+func format(root *yaml.Node) ([]byte, error) {
 	var b bytes.Buffer
 	enc := yaml.NewEncoder(&b)
 	enc.SetIndent(2)

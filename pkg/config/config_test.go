@@ -190,13 +190,8 @@ k3os:
   sysctl: {kernel.printk: 4 4 1 7}
   label: {a: 1.50}
   module: loop
-  env: {}
 `
-	_, err := Parse("f", []byte(text))
-	if want := "f:11: cairn.env: unknown key; known here: role, server_url, token, agent_token, k3s_args, cluster, labels, taints, sysctls, modules, kernel_args, dns_nameservers, ntp_servers, time_zone, environment, network, wifi, wifi_country, zram, datastore, upgrade, health, registries"; err == nil || err.Error() != want {
-		t.Errorf("error = %v; want %s", err, want)
-	}
-	c, err := Parse("f", []byte(strings.Replace(text, "  env: {}\n", "", 1)))
+	c, err := Parse("f", []byte(text))
 	want := &Config{
 		SSHAuthorizedKeys: []string{key},
 		WriteFiles:        []File{{Path: "/etc/x", Permissions: "0600"}},

@@ -163,7 +163,7 @@ func plainTag(n *yaml.Node) bool {
 		return n.ShortTag() == "!!seq"
 	case yaml.ScalarNode:
 		switch n.ShortTag() {
-		case "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", "!!merge":
+		case "!!str", "!!int", "!!float", "!!bool", "!!null", "!!timestamp", "!!merge", "!!binary":
 			return true
 		}
 		return false

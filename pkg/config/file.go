@@ -21,8 +21,7 @@ var encodings = map[string]struct{ base64, gzip bool }{
 	"gz+b64": {true, true}, "gz+base64": {true, true}, "gzip+b64": {true, true}, "gzip+base64": {true, true},
 }
 
-// Data returns the file's content. Errors do not quote it. A document cannot contain raw gzip, whose bytes are not
-// text, so "gz" alone fails unless the content came from elsewhere.
+// Data returns the file's content. Errors do not quote it.
 func (f File) Data() ([]byte, error) {
 	steps, ok := encodings[f.Encoding]
 	if !ok {

@@ -44,11 +44,11 @@ var badHealth = []struct{ name, text, want string }{
 }
 
 func tooMany() string {
-	want := "20: cairn.health.critical_pods[16]: at most 16 of them"
+	want := ""
 	for i := range 15 {
-		want += fmt.Sprintf("\n%d: cairn.health.critical_pods[%d]: these are given twice", 5+i, 1+i)
+		want += fmt.Sprintf("%d: cairn.health.critical_pods[%d]: these are given twice\n", 5+i, 1+i)
 	}
-	return want
+	return want + "20: cairn.health.critical_pods[16]: at most 16 of them"
 }
 
 func TestHealthDefaults(t *testing.T) {

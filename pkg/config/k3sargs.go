@@ -1,260 +1,333 @@
 package config
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
 	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/config/component"
 )
+
+// k3sConfig is k3s's file with arguments.
+const k3sConfig = "/etc/rancher/k3s/config.yaml"
 
 // k3sFlag is an argument of k3s and the key that replaces it.
 type k3sFlag struct {
-	path   string              // of the key; "" if none is needed
-	bare   bool                // takes no value
-	commas bool                // may be several values, separated by commas
-	value  string              // of the key, instead of the argument's own
-	rename func(string) string // changes the value
+	path    string              // of the key; "" if none is needed
+	bare    bool                // takes no value
+	commas  bool                // may be several values, separated by commas
+	value   string              // of the key, instead of the argument's own
+	rename  func(string) string // changes the value
+	only    string              // the one value that is accepted
+	warning string              // what is different from k3s
 }
 
-// k3sFlags are the arguments that k3s_args accepts. Those without a path ask for what Cairn always does: others can
-// join every first server, secrets are encrypted, and only root can read the administrator's file.
+const (
+	nodeIPKey   = "cairn.cluster.node_ip"
+	noSnapshots = "ignored: Cairn takes no scheduled snapshots and uploads none; see `cairnctl help store`"
+	noLogLevel  = "ignored: give v=N in cairn.cluster.kubelet_args or kube_apiserver_args"
+)
+
+// k3sFlags are the arguments that Cairn accepts. Those without a path and a warning ask for what Cairn always does.
 var k3sFlags = map[string]k3sFlag{
 	"server":                      {path: "cairn.server_url"},
 	"token":                       {path: "cairn.token"},
 	"agent-token":                 {path: "cairn.agent_token"},
-	"node-name":                   {path: "hostname", rename: strings.ToLower},
+	"node-name":                   {path: "hostname", rename: nodeName},
+	"with-node-id":                {path: "cairn.cluster.unique_name", bare: true, value: "true"},
 	"node-label":                  {path: "cairn.labels", commas: true},
 	"node-taint":                  {path: "cairn.taints", commas: true},
-	"node-ip":                     {path: "cairn.cluster.node_ip", commas: true},
+	"node-ip":                     {path: nodeIPKey, commas: true},
+	"advertise-address":           {path: nodeIPKey},
+	"bind-address":                {path: nodeIPKey},
+	"node-external-ip":            {path: "cairn.cluster.external_ip", commas: true},
+	"flannel-iface":               {path: "cairn.cluster.node_interface"},
 	"cluster-cidr":                {path: "cairn.cluster.pod_cidr", commas: true},
 	"service-cidr":                {path: "cairn.cluster.service_cidr", commas: true},
-	"flannel-backend":             {path: "cairn.cluster.flannel", rename: flannelBackend},
+	"flannel-backend":             {path: "cairn.cluster.flannel", rename: func(v string) string { return strings.TrimSuffix(v, "-native") }},
+	"no-flannel":                  {path: "cairn.cluster.flannel", bare: true, value: "none"},
 	"tls-san":                     {path: "cairn.cluster.tls_sans", commas: true},
 	"disable":                     {path: "cairn.cluster.disable", commas: true},
-	"no-deploy":                   {path: "cairn.cluster.disable", commas: true},
 	"disable-network-policy":      {path: "cairn.cluster.disable", bare: true, value: "network-policy"},
 	"disable-helm-controller":     {path: "cairn.cluster.disable", bare: true, value: "helm"},
-	"kubelet-arg":                 {path: "cairn.cluster.kubelet_args"},
-	"kube-proxy-arg":              {path: "cairn.cluster.kube_proxy_args"},
-	"kube-apiserver-arg":          {path: "cairn.cluster.kube_apiserver_args"},
-	"kube-scheduler-arg":          {path: "cairn.cluster.kube_scheduler_args"},
-	"kube-controller-manager-arg": {path: "cairn.cluster.kube_controller_manager_args"},
-	"kube-controller-arg":         {path: "cairn.cluster.kube_controller_manager_args"},
+	"kubelet-arg":                 {path: "cairn.cluster.kubelet_args", rename: undashed},
+	"kube-proxy-arg":              {path: "cairn.cluster.kube_proxy_args", rename: undashed},
+	"kube-apiserver-arg":          {path: "cairn.cluster.kube_apiserver_args", rename: undashed},
+	"kube-scheduler-arg":          {path: "cairn.cluster.kube_scheduler_args", rename: undashed},
+	"kube-controller-manager-arg": {path: "cairn.cluster.kube_controller_manager_args", rename: undashed},
+	"service-node-port-range":     {path: "cairn.cluster.kube_apiserver_args", rename: prefixed("service-node-port-range=")},
+	"resolv-conf":                 {path: "cairn.cluster.kubelet_args", rename: prefixed("resolv-conf=")},
 	"datastore-endpoint":          {path: "cairn.datastore.endpoint"},
 	"datastore-cafile":            {path: "cairn.datastore.ca_file"},
 	"datastore-certfile":          {path: "cairn.datastore.cert_file"},
 	"datastore-keyfile":           {path: "cairn.datastore.key_file"},
-	"cluster-init":                {bare: true},
-	"secrets-encryption":          {bare: true},
-	"write-kubeconfig-mode":       {},
+	"disable-agent": {
+		path: "cairn.taints", bare: true, value: "node-role.kubernetes.io/control-plane:NoSchedule",
+		warning: "every server is a node; a taint keeps pods off this one",
+	},
+
+	"cluster-init":               {bare: true},
+	"secrets-encryption":         {bare: true},
+	"disable-cloud-controller":   {bare: true},
+	"disable-selinux":            {bare: true},
+	"etcd-disable-snapshots":     {bare: true},
+	"write-kubeconfig-mode":      {},
+	"https-listen-port":          {only: "6443"},
+	"advertise-port":             {only: "6443"},
+	"cluster-domain":             {only: "cluster.local"},
+	"cluster-dns":                {warning: "ignored: DNS has the tenth address of the service network"},
+	"private-registry":           {only: K3sRegistries},
+	"default-local-storage-path": {only: "/var/lib/rancher/k3s/storage"},
+
+	"selinux":             {bare: true, warning: "ignored: AppArmor confines pods here"},
+	"etcd-expose-metrics": {bare: true, warning: "ignored: there is no etcd; scrape etcd_request_* from /metrics of the API server, port 6443"},
+	"write-kubeconfig":    {warning: "ignored: the file is /etc/cairn/kubeconfig"},
+	"log":                 {warning: "ignored: see `cairnctl logs`"},
+	"debug":               {bare: true, warning: noLogLevel},
+	"v":                   {warning: noLogLevel},
+
+	"etcd-s3":                 {bare: true, warning: noSnapshots},
+	"etcd-s3-skip-ssl-verify": {bare: true, warning: noSnapshots},
+	"etcd-s3-insecure":        {bare: true, warning: noSnapshots},
+	"etcd-snapshot-compress":  {bare: true, warning: noSnapshots},
 }
 
-func flannelBackend(v string) string { return strings.TrimSuffix(v, "-native") }
+// k3sAliases are other names of k3s's arguments, and those of its variables where they differ.
+var k3sAliases = map[string]string{
+	"s": "server", "url": "server", "t": "token", "cluster-secret": "token", "i": "node-ip", "no-deploy": "disable",
+	"kube-controller-arg": "kube-controller-manager-arg", "o": "write-kubeconfig", "kubeconfig-output": "write-kubeconfig",
+	"kubeconfig-mode": "write-kubeconfig-mode",
+}
 
-// k3sArg is one argument with its value.
+// flagName matches the beginning of an argument up to where a secret may follow.
+var flagName = compiled(`^[a-z0-9-]{0,40}`)
+
+func undashed(v string) string { return strings.TrimLeft(v, "-") }
+
+func prefixed(prefix string) func(string) string { return func(v string) string { return prefix + v } }
+
+func flagNamed(name string) (k3sFlag, bool) {
+	flag, known := k3sFlags[cmp.Or(k3sAliases[name], name)]
+	if !known && (strings.HasPrefix(name, "etcd-snapshot-") || strings.HasPrefix(name, "etcd-s3-")) {
+		return k3sFlag{warning: noSnapshots}, true
+	}
+	return flag, known
+}
+
+// k3sArg is one argument with its value, from k3s_args, the environment or k3s's config.yaml.
 type k3sArg struct {
-	at   int // index in the list
-	line int
-	name string // as it was written, without dashes; "" for the role
-	flag k3sFlag
-	text string
+	at    place
+	label string // begins messages about it
+	name  string // without dashes; "" for the role
+	value string
 }
 
-// k3sArgs reads the list k3s_args. A value follows its argument after "=" or as the next entry.
-func (r *reader) k3sArgs(entries []*yaml.Node, path string) []k3sArg {
-	var all []k3sArg
-	for i := 0; i < len(entries); i++ {
-		arg := k3sArg{at: i, line: entries[i].Line}
-		word := strings.TrimSpace(entries[i].Value)
+// k3sArgs takes the list k3s_args out of the tree.
+func (m *merger) k3sArgs() []k3sArg {
+	var words []k3sArg
+	for _, n := range entries(take(get(m.root, "cairn"), "k3s_args")) {
+		words = append(words, k3sArg{at: m.entry(n, "cairn.k3s_args"), value: n.Value})
+	}
+	return m.k3sWords(words)
+}
+
+// k3sWords reads a command line of k3s. A value follows its argument after "=" or as the next word.
+func (m *merger) k3sWords(words []k3sArg) (all []k3sArg) {
+	for i := 0; i < len(words); i++ {
+		at, word := words[i].at, strings.TrimSpace(words[i].value)
 		if i == 0 && (word == RoleServer || word == RoleAgent) {
-			arg.flag, arg.text = k3sFlag{path: "cairn.role"}, word
-			all = append(all, arg)
+			all = append(all, k3sArg{at: at, value: word})
 			continue
 		}
-		rest, dashed := strings.CutPrefix(word, "-")
-		name, value, inside := strings.Cut(strings.TrimPrefix(rest, "-"), "=")
-		flag, known := k3sFlags[name]
+		name, value, inside := strings.Cut(undashed(word), "=")
+		first, _, spaced := strings.Cut(name, " ")
+		flag, known := flagNamed(first)
+		follows := !inside && i+1 < len(words) && !strings.HasPrefix(words[i+1].value, "--")
 		switch {
-		case !dashed:
-			r.problem(entries[i], element(path, i), "want server or agent first and then k3s's arguments, each an entry that begins with --")
+		case !strings.HasPrefix(word, "-") && known && !spaced && first != RoleServer:
+			m.refuse(at, "an argument begins with two dashes: write --"+name)
 			continue
-		case !known:
-			r.problem(entries[i], element(path, i), "--"+keyText(name)+" of k3s is not taken over; see the keys of cairn.cluster")
+		case !strings.HasPrefix(word, "-") || name == "":
+			m.refuse(at, "want server or agent first and then k3s's arguments, each an entry that begins with --")
 			continue
-		case flag.bare && inside && !slices.Contains([]string{"true", "false"}, value):
-			r.problem(entries[i], element(path, i), "--"+name+" is true or false")
+		case spaced:
+			m.refuse(at, "an argument and its value are one word: write --"+flagName().FindString(first)+"=VALUE")
 			continue
-		case flag.bare && value == "false":
-			continue
-		case !flag.bare && !inside:
-			if i+1 == len(entries) || strings.HasPrefix(entries[i+1].Value, "--") {
-				r.problem(entries[i], element(path, i), "--"+name+" wants a value, after = or as the next entry")
-				continue
-			}
+		case !flag.bare && (follows || known && !inside && i+1 < len(words) && strings.HasSuffix(name, "-arg")):
 			i++
-			value = entries[i].Value
+			value = words[i].value
+		case known && !flag.bare && !inside:
+			m.refuse(at, "--"+name+" wants a value, after = or as the next entry")
+			continue
 		}
-		arg.name, arg.flag, arg.text = name, flag, value
-		if flag.path != "" {
-			all = append(all, arg)
+		all = append(all, k3sArg{at: at, label: "--" + flagName().FindString(name) + ": ", name: name, value: value})
+	}
+	return all
+}
+
+// k3sEnvironment takes the variables of k3s and of its installer out of the tree.
+func (m *merger) k3sEnvironment() (all []k3sArg) {
+	environment := get(m.root, "cairn", "environment")
+	if environment == nil {
+		return nil
+	}
+	for pair := range slices.Chunk(slices.Clone(environment.Content), 2) {
+		key, value := pair[0].Value, pair[1].Value
+		at := m.at("cairn", "environment", key)
+		switch name, ok := strings.CutPrefix(key, "K3S_"); {
+		case ok && name != "":
+			if value != "" {
+				all = append(all, k3sArg{at: at, name: strings.ToLower(strings.ReplaceAll(name, "_", "-")), value: value})
+			}
+		case key == "INSTALL_K3S_EXEC":
+			var words []k3sArg
+			for word := range strings.FieldsSeq(value) {
+				words = append(words, k3sArg{at: at, value: word})
+			}
+			all = append(all, m.k3sWords(words)...)
+		case strings.HasPrefix(key, "INSTALL_K3S_"):
+			m.complain(at, "has no effect: Kubernetes is part of the image; see `cairnctl help upgrade`")
+		default:
+			continue
+		}
+		take(environment, key)
+	}
+	return all
+}
+
+// k3sFile reads a config.yaml of k3s, whose keys are the names of arguments.
+func (m *merger) k3sFile(at place, name string, data []byte) (all []k3sArg) {
+	root, err := document(name, data)
+	if err != nil {
+		if !errors.Is(err, ErrNoConfig) {
+			m.refuse(at, err.Error())
+		}
+		return nil
+	}
+	for pair := range slices.Chunk(root.Content, 2) {
+		key, values := strings.TrimSuffix(pair[0].Value, "+"), pair[1:]
+		if pair[1].Kind == yaml.SequenceNode {
+			values = pair[1].Content
+		}
+		for _, n := range values {
+			label := fmt.Sprintf("%s:%d: %s: ", name, n.Line, keyText(key))
+			if n.Kind != yaml.ScalarNode || key == "" {
+				m.refuse(at, label+"want an argument of k3s with a value or a list of values")
+			} else if !empty(n) {
+				all = append(all, k3sArg{at: at, label: label, name: key, value: n.Value})
+			}
 		}
 	}
 	return all
 }
 
-func element(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
-
-// values returns the argument's values.
-func (a k3sArg) values() []string {
-	if a.flag.value != "" {
-		return []string{a.flag.value}
-	}
-	values := []string{a.text}
-	if a.flag.commas {
-		values = strings.Split(a.text, ",")
-	}
-	for i := range values {
-		if a.flag.rename != nil {
-			values[i] = a.flag.rename(values[i])
+// applyK3s adds the keys that the arguments stand for. If a value is given both ways, it must be the same, or a list or
+// mapping that can hold both.
+func (m *merger) applyK3s(args []k3sArg) {
+	before := len(m.problems)
+	var addresses []k3sArg
+	for _, a := range args {
+		flag, known := flagNamed(a.name)
+		if flag.bare { // k3s reads YAML 1.1
+			a.value = cmp.Or(map[string]string{"yes": "true", "no": "false"}[a.value], a.value)
+		}
+		switch {
+		case a.name == "":
+			m.set(a, "cairn.role", a.value)
+		case !known:
+			m.refuse(a.at, a.label+"Cairn has nothing that does this; remove it, or see `cairnctl help k3os`")
+		case flag.bare && !slices.Contains([]string{"", "true", "false"}, a.value):
+			m.refuse(a.at, a.label+"want true or false")
+		case flag.bare && a.value == "false":
+		case flag.only != "" && a.value != flag.only:
+			m.refuse(a.at, a.label+"this is always "+flag.only+" here; remove it")
+		case strings.HasSuffix(a.name, "-address"):
+			addresses = append(addresses, a)
+		default:
+			m.applyFlag(a, flag)
 		}
 	}
-	return values
+	for _, a := range addresses {
+		m.applyAddress(a)
+	}
+	if len(args) == 0 || len(m.problems) > before {
+		return
+	}
+	// Only now the values of both ways are together.
+	r := &reader{file: args[0].at.File}
+	if n := get(m.root, "cairn", "cluster"); n != nil {
+		wholeCluster(r, n, "cairn.cluster")
+	}
+	if n := get(m.root, "cairn", "datastore"); n != nil {
+		wholeDatastore(r, n, "cairn.datastore")
+	}
+	m.problems = append(m.problems, slices.DeleteFunc(r.problems, func(p Problem) bool { return slices.Contains(m.problems, p) })...)
 }
 
-// tree reads one value of the argument as the configuration that it stands for.
-func (a k3sArg) tree(r *reader, value, path string) *yaml.Node {
-	parts := strings.Split(a.flag.path, ".")
-	if a.flag.path == "cairn.labels" {
+func (m *merger) applyFlag(a k3sArg, flag k3sFlag) {
+	if flag.warning != "" {
+		m.warn(a.at, a.label+flag.warning)
+	}
+	if flag.path == "" {
+		return
+	}
+	values := []string{cmp.Or(flag.value, a.value)}
+	if flag.commas {
+		values = strings.Split(a.value, ",")
+	}
+	for _, value := range values {
+		if flag.rename != nil {
+			value = flag.rename(strings.TrimSpace(value))
+		}
+		// Prometheus' guides for k3s open these ports.
+		const withoutPort = "kube-scheduler-arg kube-controller-manager-arg kube-controller-arg"
+		if slices.Contains(strings.Fields(withoutPort), a.name) && strings.HasSuffix(component.Check(component.Scheduler, value), component.NoPort) {
+			m.complain(a.at, a.label+"ignored: "+component.NoPort)
+			continue
+		}
+		m.set(a, flag.path, value)
+	}
+}
+
+// applyAddress takes --advertise-address and --bind-address for the node's address, unless another argument chooses that.
+func (m *merger) applyAddress(a k3sArg) {
+	is := func(key string) bool {
+		return slices.ContainsFunc(entries(get(m.root, "cairn", "cluster", key)), func(n *yaml.Node) bool { return n.Value == a.value })
+	}
+	if ip, _ := netip.ParseAddr(a.value); ip.IsUnspecified() {
+		return
+	}
+	if a.name == "bind-address" {
+		m.warn(a.at, a.label+"the API also answers on the machine's other addresses")
+	}
+	switch {
+	case is("node_ip"):
+	case get(m.root, "cairn", "cluster", "node_ip") == nil && get(m.root, "cairn", "cluster", "node_interface") == nil && !is("external_ip"):
+		m.set(a, nodeIPKey, a.value)
+	default:
+		m.warn(a.at, a.label+"other machines reach the API at the node's address; this one is only in its certificate")
+		m.set(a, "cairn.cluster.tls_sans", a.value)
+	}
+}
+
+// set gives the key at a path the value of an argument.
+func (m *merger) set(a k3sArg, path, value string) {
+	parts := strings.Split(path, ".")
+	if path == "cairn.labels" {
 		var key string
 		key, value, _ = strings.Cut(value, "=")
 		parts = append(parts, key)
-	}
-	root := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
-	put(root, reflect.TypeFor[Config](), parts, value)
-	walk(root, func(n *yaml.Node) { n.Line = a.line })
-	sub := &reader{file: r.file, part: true}
-	out := sub.object(root, reflect.TypeFor[Config](), "")
-	for _, p := range sub.problems {
-		p.Path = element(path, a.at)
-		if a.name != "" {
-			p.Message = "--" + a.name + ": " + p.Message
-		}
-		r.problems = append(r.problems, p)
-	}
-	return out
-}
-
-func walk(n *yaml.Node, f func(*yaml.Node)) {
-	f(n)
-	for _, child := range n.Content {
-		walk(child, f)
-	}
-}
-
-// fromK3s turns the list k3s_args into a tree of the keys that it stands for.
-func (r *reader) fromK3s(list *yaml.Node, path string) *yaml.Node {
-	whole := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
-	for _, arg := range r.k3sArgs(list.Content, path) {
-		for _, value := range arg.values() {
-			part := arg.tree(r, value, path)
-			if part == nil {
-				continue
-			}
-			add(whole, part, func(_ string, given, _ *yaml.Node) bool {
-				if given.Kind == yaml.SequenceNode {
-					return true // k3s combines repeated values
-				}
-				r.problem(&yaml.Node{Line: arg.line}, element(path, arg.at), "--"+arg.name+": given twice, with another value")
-				return false
-			})
-		}
-	}
-	return whole
-}
-
-func wholeCairn(r *reader, n *yaml.Node, path string) {
-	if args := get(n, "k3s_args"); args != nil {
-		r.fromK3s(args, join(path, "k3s_args"))
-	}
-}
-
-// add adds the values of from to the mapping into. If both have a value and they differ, both decides whether to add
-// the entries of from's list.
-func add(into, from *yaml.Node, both func(path string, given, more *yaml.Node) bool) {
-	addAt(into, from, "", both)
-}
-
-func addAt(into, from *yaml.Node, path string, both func(path string, given, more *yaml.Node) bool) {
-	for i := 0; i+1 < len(from.Content); i += 2 {
-		key, value := from.Content[i], from.Content[i+1]
-		given, at := get(into, key.Value), join(path, key.Value)
-		switch {
-		case given == nil:
-			into.Content = append(into.Content, key, value)
-		case given.Kind == yaml.MappingNode:
-			addAt(given, value, at, both)
-		case equal(given, value) || !both(at, given, value) || given.Kind != yaml.SequenceNode:
-		default:
-			for _, n := range value.Content {
-				if !slices.ContainsFunc(given.Content, func(have *yaml.Node) bool { return equal(have, n) }) {
-					given.Content = append(given.Content, n)
-				}
-			}
-		}
-	}
-}
-
-func equal(a, b *yaml.Node) bool {
-	return a.Kind == b.Kind && a.Value == b.Value && slices.EqualFunc(a.Content, b.Content, equal)
-}
-
-// oneDecision are lists that only make sense as a whole, so that nobody may combine those of two places.
-var oneDecision = []string{"cairn.cluster.pod_cidr", "cairn.cluster.service_cidr", "cairn.cluster.node_ip"}
-
-// applyK3s replaces k3s_args in the merged tree by the keys that they stand for. If a value is given both ways, it
-// must be the same, or a list or mapping that can hold both.
-func (m *merger) applyK3s() {
-	cairn := get(m.root, "cairn")
-	if cairn == nil {
+	} else if value == "" {
+		m.refuse(a.at, a.label+"want a value")
 		return
 	}
-	at := index(cairn, "k3s_args")
-	if at < 0 {
-		return
-	}
-	key, list := cairn.Content[at], cairn.Content[at+1]
-	cairn.Content = slices.Delete(cairn.Content, at, at+2)
-	r := &reader{file: m.files[list]}
-	tree := r.fromK3s(list, "cairn.k3s_args")
-	m.mark(tree, m.files[list], key.HeadComment+", k3s_args")
-	add(m.root, tree, func(path string, given, more *yaml.Node) bool {
-		if given.Kind == yaml.SequenceNode && !slices.Contains(oneDecision, path) {
-			return true
-		}
-		r.problem(&yaml.Node{Line: line(more)}, "cairn.k3s_args", path+" is given as well, with another value; want it once")
-		return false
-	})
-	// Only now the values of all sources are together.
-	if n := get(cairn, "cluster"); n != nil && len(r.problems) == 0 {
-		wholeCluster(r, n, "cairn.cluster")
-	}
-	if n := get(cairn, "datastore"); n != nil && len(r.problems) == 0 {
-		wholeDatastore(r, n, "cairn.datastore")
-	}
-	m.problems = append(m.problems, r.problems...)
-}
-
-// mark records for every value of the tree which file it came from.
-func (m *merger) mark(tree *yaml.Node, file, comment string) {
-	for i := 0; i+1 < len(tree.Content); i += 2 {
-		key, value := tree.Content[i], tree.Content[i+1]
-		if value.Kind == yaml.MappingNode {
-			m.mark(value, file, comment)
-			continue
-		}
-		key.HeadComment = comment
-		m.files[value] = file
-	}
+	tree := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
+	put(tree, reflect.TypeFor[Config](), parts, value)
+	m.adoptTree(&reader{part: true}, a.at, a.label, tree)
 }

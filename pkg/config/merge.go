@@ -1,10 +1,12 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -30,8 +32,7 @@ func CommandLine(l cmdline.Line) Source {
 
 // Merge reads all sources and merges them. Later ones win: mappings are merged, everything else is replaced, also
 // lists and interfaces as a whole. It returns the configuration and its document, in which comments name the source
-// of each value. It skips empty sources. If a source is wrong, it returns the Problems of all sources. If only their
-// combination is wrong, it returns the Problems of that.
+// of each value. It skips empty sources. Its error is the Problems of all sources and of their combination.
 func Merge(sources []Source) (*Config, []byte, error) {
 	m := newMerger()
 	m.owners = true
@@ -41,24 +42,21 @@ func Merge(sources []Source) (*Config, []byte, error) {
 // MergeKept merges sources that a machine ran with before. Like Parse it accepts a short token.
 func MergeKept(sources []Source) (*Config, []byte, error) { return newMerger().all(sources) }
 
+// Warnings returns what the owner of sources should know: what is ignored, what works in another way than it says, and what
+// is not safe. The warnings contain no secret.
+func Warnings(sources []Source) Problems {
+	m := newMerger()
+	m.owners = true
+	_, _, _ = m.all(sources) // Merge reports the problems
+	return m.sorted(m.warnings)
+}
+
 func (m *merger) all(sources []Source) (*Config, []byte, error) {
-	var problems Problems
 	for _, s := range sources {
-		tree, k3os, err := s.read()
 		var bad Problems
-		switch {
-		case errors.Is(err, ErrNoConfig):
-		case errors.As(err, &bad):
-			problems = append(problems, bad...)
-		case err != nil:
-			return nil, nil, err
-		default:
-			m.k3os[s.Name] = k3os
-			m.merge(m.root, tree, field{typ: reflect.TypeFor[Config]()}, s.Name)
+		if errors.As(m.read(s), &bad) { // the other error is ErrNoConfig
+			m.problems = append(m.problems, bad...)
 		}
-	}
-	if len(problems) > 0 {
-		return nil, nil, problems
 	}
 	c, err := m.finish()
 	if err != nil {
@@ -71,51 +69,66 @@ func (m *merger) all(sources []Source) (*Config, []byte, error) {
 	return c, text, nil
 }
 
-// merger merges checked trees.
+// merger merges checked trees. It goes on after a problem with the values that are right, so that one run finds all problems.
 type merger struct {
 	root     *yaml.Node
-	files    map[*yaml.Node]string // the source of each value in root; mappings have none
+	names    []string              // of the sources, in their order
+	files    map[*yaml.Node]string // the source of each value in root; mappings that are merged have none
 	k3os     map[string]bool       // sources with k3os: instead of cairn:
 	owners   bool                  // the sources are those of owners, not a machine's merged document
-	problems Problems              // of the merged document
+	problems Problems
+	warnings Problems
 }
 
 func newMerger() *merger {
 	return &merger{root: &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}, files: map[*yaml.Node]string{}, k3os: map[string]bool{}}
 }
 
+// read checks a source and merges it. It returns an error only if the source is no document at all.
+func (m *merger) read(s Source) (err error) {
+	m.names = append(m.names, s.Name)
+	root := s.tree()
+	if s.Data != nil || s.Params == nil {
+		if root, err = document(s.Name, s.Data); err != nil {
+			return err
+		}
+	}
+	if at := index(root, "k3OS"); at >= 0 {
+		root.Content[at].Value = "k3os"
+	}
+	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil}
+	r.k3os = !r.cairn && get(root, "k3os") != nil
+	r.respell(root)
+	tree := r.object(root, reflect.TypeFor[Config](), "")
+	if s.Name == CommandLineName {
+		r.warnOfSecrets(tree)
+	}
+	m.k3os[s.Name] = r.k3os
+	m.problems, m.warnings = append(m.problems, r.problems...), append(m.warnings, r.warnings...)
+	m.merge(m.root, tree, field{typ: reflect.TypeFor[Config]()}, s.Name)
+	return nil
+}
+
 // finish returns the merged configuration, or its problems.
 func (m *merger) finish() (*Config, error) {
-	m.applyK3s()
+	m.translate()
 	c, err := decode(m.root)
 	if err != nil {
 		return nil, err
 	}
-	if len(m.problems) == 0 {
-		m.checkWhole(c)
-	}
+	m.checkWhole(c)
 	if len(m.problems) > 0 {
-		return nil, m.problems
+		return nil, m.sorted(m.problems)
 	}
 	return c, nil
 }
 
-// read returns the checked tree of the source, and whether it is a document of k3OS.
-func (s Source) read() (tree *yaml.Node, k3os bool, err error) {
-	var root *yaml.Node
-	if s.Data == nil && s.Params != nil {
-		root = s.tree()
-	} else {
-		if root, err = document(s.Name, s.Data); err != nil {
-			return nil, false, err
-		}
-	}
-	r := &reader{file: s.Name}
-	tree = r.object(root, reflect.TypeFor[Config](), "")
-	if len(r.problems) > 0 {
-		return nil, false, r.problems
-	}
-	return tree, get(root, "k3os") != nil, nil
+// sorted returns problems in the order of the sources and their lines.
+func (m *merger) sorted(all Problems) Problems {
+	slices.SortStableFunc(all, func(a, b Problem) int {
+		return cmp.Or(slices.Index(m.names, a.File)-slices.Index(m.names, b.File), a.Line-b.Line)
+	})
+	return all
 }
 
 // merge merges from into the mapping into. from is of type f and comes from the source name.
@@ -131,7 +144,7 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 		mapping := value.Kind == yaml.MappingNode && !f.whole
 		if !mapping {
 			key.HeadComment = origin(name, key.Line)
-			m.files[value] = name
+			walk(value, func(n *yaml.Node) { m.files[n] = name })
 		}
 		at := index(into, key.Value)
 		switch {
@@ -147,15 +160,6 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 			into.Content[at], into.Content[at+1] = key, value
 		}
 	}
-}
-
-func index(n *yaml.Node, key string) int {
-	for i := 0; i+1 < len(n.Content); i += 2 {
-		if n.Content[i].Value == key {
-			return i
-		}
-	}
-	return -1
 }
 
 func origin(name string, line int) string {

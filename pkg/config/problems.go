@@ -15,6 +15,8 @@ type Problem struct {
 	Line    int    // 0: the source has no lines
 	Path    string // "cairn.labels.store", "write_files[0].path"; "" for the whole document
 	Message string
+	// Incomplete says that a document of k3OS lacks a key, which its owner may give by another source.
+	Incomplete bool
 }
 
 func (p Problem) String() string {

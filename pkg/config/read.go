@@ -3,8 +3,10 @@ package config
 import (
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -14,11 +16,32 @@ import (
 type reader struct {
 	file     string
 	part     bool // it reads a part of a mapping: it checks values, but not against each other
+	cairn    bool // the document has "cairn:"
+	k3os     bool // it has "k3os:" instead
 	problems Problems
+	warnings Problems
 }
 
 func (r *reader) problem(n *yaml.Node, path, message string) {
-	r.problems = append(r.problems, Problem{r.file, n.Line, path, message})
+	r.problems = append(r.problems, Problem{File: r.file, Line: n.Line, Path: path, Message: message})
+}
+
+func (r *reader) warn(n *yaml.Node, path, message string) {
+	r.warnings = append(r.warnings, Problem{File: r.file, Line: n.Line, Path: path, Message: message})
+}
+
+// complain reports what k3OS ignored: as a warning in its documents, and as a problem in all others.
+func (r *reader) complain(n *yaml.Node, path, message string) {
+	if r.k3os {
+		r.warn(n, path, "ignored: "+message)
+	} else {
+		r.problem(n, path, message)
+	}
+}
+
+// empty reports whether n is a key's missing value, or "".
+func empty(n *yaml.Node) bool {
+	return n.Kind == yaml.ScalarNode && (n.ShortTag() == "!!null" || n.Value == "")
 }
 
 // value reads n as the value of f. It returns nil if there is no usable value.
@@ -59,7 +82,7 @@ func (r *reader) object(n *yaml.Node, t reflect.Type, path string) *yaml.Node {
 		}
 		f, ok := lookup(t, key.Value)
 		if !ok {
-			r.problem(key, join(path, keyText(key.Value)), unknown(t, key.Value))
+			r.complain(key, join(path, keyText(key.Value)), unknown(t, key.Value))
 			continue
 		}
 		at := join(path, f.name)
@@ -68,12 +91,18 @@ func (r *reader) object(n *yaml.Node, t reflect.Type, path string) *yaml.Node {
 			continue
 		}
 		seen[f.name] = key
+		if empty(child) && !r.cairn {
+			continue // k3OS's files are full of these
+		}
 		if v := r.value(child, f, at); v != nil {
 			out.Content = append(out.Content, text(f.name, key.Line), v)
 		}
 	}
 	if check := whole(t); check != nil && !r.part && len(r.problems) == before {
 		check(r, out, path)
+	}
+	if whole(t) != nil && t != reflect.TypeFor[Cluster]() && len(r.problems) > before {
+		return nil // its values only make sense together
 	}
 	return out
 }
@@ -124,6 +153,10 @@ func (r *reader) table(n *yaml.Node, f field, path string) *yaml.Node {
 		seen[key.Value] = key
 		if message := checks[f.keys](key.Value); message != "" {
 			r.problem(key, at, "bad key: "+message)
+			continue
+		}
+		if empty(child) && f.typ.Elem().Kind() == reflect.String {
+			child = text("", child.Line)
 		}
 		if v := r.value(child, field{typ: f.typ.Elem(), check: f.check, secret: f.secret}, at); v != nil {
 			out.Content = append(out.Content, text(key.Value, key.Line), v)
@@ -139,10 +172,11 @@ func (r *reader) list(n *yaml.Node, f field, path string) *yaml.Node {
 	case n.Kind == yaml.SequenceNode:
 		for i, child := range n.Content {
 			at := fmt.Sprintf("%s[%d]", path, i)
-			if v := r.value(child, element, at); v != nil {
+			if empty(child) && (r.k3os || child.ShortTag() == "!!null") {
+				r.complain(child, at, "an empty entry; delete it")
+			} else if v := r.value(child, element, at); v != nil {
+				v.Column = i // for later messages: entries before this one may be dropped
 				out.Content = append(out.Content, v)
-			} else if element.typ.Kind() == reflect.Struct && child.Kind == yaml.ScalarNode && child.ShortTag() == "!!null" {
-				r.problem(child, at, "an empty entry")
 			}
 		}
 	case n.Kind == yaml.ScalarNode && element.typ.Kind() == reflect.String:
@@ -162,8 +196,16 @@ func (r *reader) scalar(n *yaml.Node, f field, path string) *yaml.Node {
 		return nil
 	}
 	if n.ShortTag() == "!!null" {
-		r.problem(n, path, `no value; write "" for an empty one, or delete the key`)
+		r.problem(n, path, "no value; give one, or delete the key")
 		return nil
+	}
+	if n.ShortTag() == "!!binary" {
+		data, err := File{Content: n.Value, Encoding: "b64"}.Data()
+		if err != nil || !utf8.Valid(data) {
+			r.problem(n, path, "want text in base64 after !!binary")
+			return nil
+		}
+		n = text(string(data), n.Line)
 	}
 	out := &yaml.Node{Kind: yaml.ScalarNode, Line: n.Line, Value: n.Value}
 	var message string
@@ -189,10 +231,14 @@ func (r *reader) scalar(n *yaml.Node, f field, path string) *yaml.Node {
 	if message == "" {
 		return out
 	}
-	if !f.secret {
+	if !f.secret && !(strings.Contains(n.Value, "://") && strings.Contains(n.Value, "@")) { // a URL with a password
 		message += ", got " + shown(n.Value)
 	}
-	r.problem(n, path, message)
+	if f.check == "sshKey" {
+		r.complain(n, path, message)
+	} else {
+		r.problem(n, path, message)
+	}
 	return nil
 }
 
@@ -230,12 +276,50 @@ func keyText(key string) string {
 
 var plainKey = compiled(`^[A-Za-z0-9_./-]{1,80}$`)
 
-// get returns the value of key in mapping n, or nil.
-func get(n *yaml.Node, key string) *yaml.Node {
-	for i := 0; i+1 < len(n.Content); i += 2 {
+// get returns the value at a path of keys below the mapping n, or nil.
+func get(n *yaml.Node, keys ...string) *yaml.Node {
+	for _, key := range keys {
+		at := index(n, key)
+		if at < 0 {
+			return nil
+		}
+		n = n.Content[at+1]
+	}
+	return n
+}
+
+// index returns where key is in the mapping n, or -1. n may be nil, or something else.
+func index(n *yaml.Node, key string) int {
+	for i := 0; n != nil && n.Kind == yaml.MappingNode && i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
-			return n.Content[i+1]
+			return i
 		}
 	}
-	return nil
+	return -1
+}
+
+// take removes key from the mapping n and returns its value, or nil.
+func take(n *yaml.Node, key string) *yaml.Node {
+	value := get(n, key)
+	if at := index(n, key); at >= 0 {
+		n.Content = slices.Delete(n.Content, at, at+2)
+	}
+	return value
+}
+
+// entries returns the entries of the list n; none if n is nil or something else.
+func entries(n *yaml.Node) []*yaml.Node {
+	if n == nil || n.Kind != yaml.SequenceNode {
+		return nil
+	}
+	return n.Content
+}
+
+func element(path string, i int) string { return path + "[" + strconv.Itoa(i) + "]" }
+
+func walk(n *yaml.Node, f func(*yaml.Node)) {
+	f(n)
+	for _, child := range n.Content {
+		walk(child, f)
+	}
 }

@@ -31,12 +31,23 @@ func fields(t reflect.Type) []field {
 	return all
 }
 
+// keys returns the fields of t, and k3s_args: documents have that key, and reading replaces it by those that it stands for.
+func keys(t reflect.Type) []field {
+	if t == reflect.TypeFor[Cairn]() {
+		return append(fields(t), field{name: "k3s_args", typ: reflect.TypeFor[[]string](), secret: true, fuzzy: true})
+	}
+	return fields(t)
+}
+
 // lookup finds the key of struct type t that text spells.
 func lookup(t reflect.Type, text string) (field, bool) {
 	if t == reflect.TypeFor[Config]() && text == "k3os" {
 		text = "cairn"
 	}
-	all := fields(t)
+	if t == reflect.TypeFor[WiFi]() && (text == "pass" || text == "password") { // as k3OS
+		text = "passphrase"
+	}
+	all := keys(t)
 	for _, f := range all {
 		if f.name == text {
 			return f, true
@@ -55,24 +66,19 @@ func loose(key string) string {
 	return strings.TrimSuffix(strings.ToLower(strings.ReplaceAll(key, "_", "")), "s")
 }
 
-// elsewhere has keys of k3OS that do not exist here, and what to tell their owners.
+// elsewhere has keys of k3OS and cloud-init that do not exist here, and what to tell their owners.
 var elsewhere = map[string]string{
-	"boot_cmd":     "not supported; use run_cmd, which runs once the network is up",
-	"init_cmd":     "not supported; use run_cmd, which runs once the network is up",
-	"password":     "not supported: no account has a password; use ssh_authorized_keys",
-	"data_sources": "not supported yet",
-	"install":      "not supported yet",
-	"mode":         "not supported: the disk decides what is started",
+	"mode":      "the disk decides what is started; to install, see `cairnctl help install`",
+	"users":     "Cairn has only the user root; give its keys as ssh_authorized_keys",
+	"fqdn":      "the machine has one name; give it as hostname",
+	"force_efi": "every installed disk starts by BIOS and by UEFI",
+	"iso_url":   "the running system installs itself",
 }
 
 // unknown returns the message for a key that t does not have.
 func unknown(t reflect.Type, text string) string {
-	if t == reflect.TypeFor[Config]() || t == reflect.TypeFor[Cairn]() {
-		for key, message := range elsewhere {
-			if loose(key) == loose(text) {
-				return message
-			}
-		}
+	if message := elsewhere[text]; message != "" {
+		return message
 	}
 	switch inTop, inCairn := has(reflect.TypeFor[Config](), text), has(reflect.TypeFor[Cairn](), text); {
 	case t == reflect.TypeFor[Config]() && inCairn:
@@ -81,7 +87,7 @@ func unknown(t reflect.Type, text string) string {
 		return "unknown key here; it belongs to the top level"
 	}
 	best, least := "", 3
-	for _, f := range fields(t) {
+	for _, f := range keys(t) {
 		if d := distance(text, f.name); d < least && d < len(f.name) {
 			best, least = f.name, d
 		}

@@ -17,7 +17,7 @@ func TestDifference(t *testing.T) {
 	}
 	from := parse(`
 hostname: till-1
-write_files: [{path: /a, content: old}]
+write_files: [{path: /etc/a, content: old}]
 cairn:
   token: abcdefghijklmnop
   labels: {store: "1", floor: ""}
@@ -25,7 +25,7 @@ cairn:
 `)
 	to := parse(`
 hostname: till-1
-write_files: [{path: /a, content: new}]
+write_files: [{path: /etc/a, content: new}]
 run_cmd: [secret thing]
 cairn:
   labels: {store: "2", floor: ""}

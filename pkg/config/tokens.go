@@ -2,12 +2,11 @@ package config
 
 import (
 	"fmt"
-	"reflect"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cairn-os/cairn/pkg/cluster/token"
-	"github.com/cairn-os/cairn/pkg/config/cmdline"
 )
 
 // minSecret is the minimum length of a token that a person chose for a first server. Whoever has it can add machines to
@@ -36,44 +35,29 @@ func isShort(c *Config, text string) bool {
 	return err == nil && len(t.Secret) < minSecret
 }
 
-// checkTokens refuses short tokens. It accepts them in a document of k3OS, which allowed them; see Warnings.
+// checkTokens refuses an owner's short tokens. In a document of k3OS, which allowed them, it warns.
 func (m *merger) checkTokens(c *Config) {
+	if c.Cairn.ServerURL != "" && c.Cairn.Token != "" && !strings.HasPrefix(c.Cairn.Token, "K10") {
+		m.warn(m.at("cairn", "token"), "a plain secret does not prove which server answers; prefer the token that `cairnctl token show` prints")
+	}
 	for _, t := range firstTokens {
-		if isShort(c, t.of(c)) && !m.k3os[m.files[get(get(m.root, "cairn"), t.key)]] {
-			m.problem(fmt.Sprintf("it admits %s: want at least %d characters; %s", t.admits, minSecret, makeSecret), "cairn", t.key)
+		if m.owners && isShort(c, t.of(c)) {
+			m.complain(m.at("cairn", t.key), fmt.Sprintf("it admits %s: want at least %d characters; %s", t.admits, minSecret, makeSecret))
 		}
 	}
 }
 
-// Warnings returns messages for the owner about settings that work but are not good. They contain no secret. line is
-// the kernel command line.
-func Warnings(c *Config, line cmdline.Line) []string {
-	var all []string
-	given := inLine(line)
-	for _, t := range firstTokens {
-		if given != nil && get(given, t.key) != nil {
-			all = append(all, "cairn."+t.key+" is on the kernel command line, where every process and every pod can read it (/proc/cmdline): "+
-				"put it into the configuration file instead")
-		}
-		if isShort(c, t.of(c)) {
-			all = append(all, fmt.Sprintf("cairn.%s has less than %d characters and can be guessed; it admits %s: %s", t.key, minSecret, t.admits, makeSecret))
+// warnOfSecrets warns of secrets in the tree of the kernel command line.
+func (r *reader) warnOfSecrets(tree *yaml.Node) {
+	const message = "every process and every pod can read the secret in /proc/cmdline; put it into the configuration file instead"
+	for _, key := range []string{"token", "agent_token", "password"} {
+		if n := get(tree, "cairn", key); n != nil {
+			r.warn(n, "cairn."+key, message)
 		}
 	}
-	if c.EffectiveRole() != RoleServer && (len(c.Cairn.Cluster.Disable) > 0 || c.Cairn.Cluster.VirtualIP != "") {
-		all = append(all, "cairn.cluster.disable and virtual_ip count only on servers, which decide for the whole cluster: set them there")
+	for i, n := range entries(get(tree, "cairn", "k3s_args")) {
+		if name, _, _ := strings.Cut(n.Value, "="); strings.HasPrefix(name, "-") && strings.HasSuffix(name, "token") {
+			r.warn(n, element("cairn.k3s_args", i), message)
+		}
 	}
-	return all
-}
-
-// inLine returns the keys below cairn that the command line contains, by themselves or in k3s's arguments; nil for none.
-func inLine(line cmdline.Line) *yaml.Node {
-	s := CommandLine(line)
-	tree, _, err := s.read()
-	if err != nil {
-		return nil // Merge has refused it
-	}
-	m := newMerger()
-	m.merge(m.root, tree, field{typ: reflect.TypeFor[Config]()}, s.Name)
-	m.applyK3s()
-	return get(m.root, "cairn")
 }

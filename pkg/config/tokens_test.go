@@ -66,21 +66,25 @@ func TestWarnings(t *testing.T) {
 		want                 []string // how each one begins
 	}{
 		{"none", "cairn: {token: 1234567890123456}\n", "hostname=a", nil},
-		{"joins with a short one", "cairn: {server_url: 'https://a', token: hunter2}\n", "", nil},
-		{"short", "k3os: {token: hunter2}\n", "", []string{"cairn.token has less than 16 characters"}},
-		{"line", "#\n", "cairn.token=1234567890123456", []string{"cairn.token is on the kernel command line"}},
-		{"agents' in the line", "#\n", "cairn.agent_token=1234567890123456", []string{"cairn.agent_token is on the kernel command line"}},
-		{"line, as an agent", "cairn: {server_url: 'https://a'}\n", "k3os.token=1234567890123456", []string{"cairn.token is on the kernel command line"}},
-		{"line, overridden", "cairn: {token: 1234567890123456}\n", "cairn.token=6543210987654321", []string{"cairn.token is on the kernel command line"}},
-		{"line, as k3s's argument", "#\n", "k3os.k3s_args=server k3os.k3s_args=--token=hunter2", []string{"cairn.token is on the kernel command line", "cairn.token has less"}},
+		{"joins with a short one", "cairn: {server_url: 'https://a', token: hunter2}\n", "", []string{"seed:1: cairn.token: a plain secret"}},
+		{"joins with a whole one", "cairn: {server_url: 'https://a', token: '" + pin + "::server:hunter2'}\n", "", nil},
+		{"short", "k3os: {token: hunter2}\n", "", []string{"seed:1: cairn.token: it admits servers"}},
+		{"line", "#\n", "cairn.token=1234567890123456", []string{"kernel command line: cairn.token: every process"}},
+		{"agents' in the line", "#\n", "cairn.agent_token=1234567890123456", []string{"kernel command line: cairn.agent_token: every process"}},
+		{"line, as an agent", "cairn: {server_url: 'https://a'}\n", "k3os.token=1234567890123456", []string{"kernel command line: cairn.token: every process", "kernel command line: cairn.token: a plain"}},
+		{"line, overridden", "cairn: {token: 1234567890123456}\n", "cairn.token=6543210987654321", []string{"kernel command line: cairn.token: every process"}},
+		{"line, as k3s's argument", "#\n", "k3os.k3s_args=server k3os.k3s_args=--token=hunter2", []string{"kernel command line: cairn.k3s_args[1]: every process", "kernel command line: cairn.token: it admits"}},
 	} {
 		line := cmdline.Parse(tt.line)
-		c, _, err := Merge([]Source{CommandLine(line), {Name: "seed", Data: []byte(tt.document)}})
-		if err != nil {
+		all := []Source{CommandLine(line), {Name: "seed", Data: []byte(tt.document)}}
+		if _, _, err := Merge(all); err != nil {
 			t.Errorf("%s: %v", tt.name, err)
 			continue
 		}
-		got := Warnings(c, line)
+		var got []string
+		for _, w := range Warnings(all) {
+			got = append(got, w.String())
+		}
 		if len(got) != len(tt.want) {
 			t.Errorf("%s: %q; want %q", tt.name, got, tt.want)
 			continue

@@ -11,14 +11,35 @@ import (
 // checkWhole checks the keys of the merged tree against each other, whatever source they come from. Each value is
 // valid by itself. A problem names the place of the key that its owner would change.
 func (m *merger) checkWhole(c *Config) {
-	m.checkRole(c)
-	if m.owners {
+	// A value that was refused is missing in c. Checks that would stumble over that are left out.
+	refused := slices.Clone(m.problems)
+	intact := func(paths ...string) bool {
+		return !slices.ContainsFunc(refused, func(p Problem) bool {
+			return p.Path == "" || p.Path == "cairn" || slices.ContainsFunc(paths, func(path string) bool { return strings.HasPrefix(p.Path, path) })
+		})
+	}
+	translated := intact("cairn.k3s_args", "cairn.environment", "write_files")
+	if translated && intact("cairn.role", "cairn.server_url", "cairn.token") {
+		m.checkRole(c)
 		m.checkTokens(c)
 	}
-	m.checkNetworks(c.Cairn.Cluster, c.Cairn.ServerURL == "")
-	m.checkVirtualIP(c.Cairn)
-	m.checkUpgrades(c.Cairn)
-	if c.Cairn.WiFiCountry != "" && len(c.Cairn.WiFi) == 0 {
+	if translated && intact("cairn.server_url", "cairn.cluster.pod_cidr", "cairn.cluster.service_cidr") {
+		m.checkNetworks(c.Cairn.Cluster, c.Cairn.ServerURL == "")
+		m.checkVirtualIP(c.Cairn)
+	}
+	if intact("cairn.upgrade", "cairn.health") {
+		m.checkUpgrades(c.Cairn)
+	}
+	if intact("cairn.network.interfaces", "cairn.wifi") {
+		m.checkInterfaces(c.Cairn)
+	}
+	if intact("cairn.install") {
+		m.checkInstall(c.Cairn.Install)
+	}
+	if m.owners {
+		m.checkEffects(c)
+	}
+	if c.Cairn.WiFiCountry != "" && len(c.Cairn.WiFi) == 0 && intact("cairn.wifi") {
 		m.problem("has no effect without cairn.wifi", "cairn", "wifi_country")
 	}
 	if len(strings.Join(c.Cairn.KernelArgs, " ")) > 400 { // GRUB reads them from one sector
@@ -37,10 +58,10 @@ const zoneLabel = "topology.kubernetes.io/zone"
 func (m *merger) checkRole(c *Config) {
 	role := c.EffectiveRole()
 	if role != RoleServer && c.Cairn.ServerURL == "" {
-		m.problem("a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server", "cairn", "role")
+		m.lacks("a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server", "cairn", "role")
 	}
 	if c.Cairn.ServerURL != "" && c.Cairn.Token == "" {
-		m.problem("joining a server needs cairn.token as well; `cairnctl token show agent` prints it there", "cairn", "server_url")
+		m.lacks("joining a server needs cairn.token as well; `cairnctl token show agent` prints it there", "cairn", "server_url")
 	}
 	if c.Cairn.AgentToken != "" && role != RoleServer {
 		m.problem("want it on the first server only; a machine of the role "+role+" joins by cairn.token", "cairn", "agent_token")
@@ -50,6 +71,15 @@ func (m *merger) checkRole(c *Config) {
 	}
 	if role != RoleServer && c.Cairn.Datastore.Endpoint != "" {
 		m.problem("only servers talk to the datastore, and this machine is of the role "+role, "cairn", "datastore", "endpoint")
+	}
+}
+
+func (m *merger) checkInstall(i Install) {
+	switch {
+	case i.Silent && i.Device == Ask:
+		m.problem("a silent installation cannot ask; name the disk, or delete this key if there is only one", "cairn", "install", "device")
+	case !i.Wanted() && i != (Install{}):
+		m.complain(m.at("cairn", "install"), "has no effect without device or silent")
 	}
 }
 
@@ -92,17 +122,21 @@ func (m *merger) checkVirtualIP(c Cairn) {
 	if err != nil {
 		return // there is none
 	}
-	networks := slices.Concat(c.Cluster.PodCIDRs(), c.Cluster.ServiceCIDRs())
-	if c.ServerURL == "" {
-		networks = slices.Concat(orDefault(c.Cluster.PodCIDRs(), DefaultPodCIDR), orDefault(c.Cluster.ServiceCIDRs(), DefaultServiceCIDR))
-	}
-	taken := slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(ip) })
+	taken := slices.ContainsFunc(c.Networks(), func(p netip.Prefix) bool { return p.Contains(ip) })
 	for _, i := range c.Network.Interfaces {
 		taken = taken || i.Gateway == ip.String() || slices.ContainsFunc(prefixes(i.Addresses), func(p netip.Prefix) bool { return p.Addr() == ip })
 	}
 	if taken {
 		m.problem("belongs to this machine, its gateway, pods or Services; want a free address of the servers' network", "cairn", "cluster", "virtual_ip")
 	}
+}
+
+// Networks returns the cluster's networks of pods and Services, as far as this machine's configuration decides them.
+func (c Cairn) Networks() []netip.Prefix {
+	if c.ServerURL != "" {
+		return slices.Concat(c.Cluster.PodCIDRs(), c.Cluster.ServiceCIDRs())
+	}
+	return slices.Concat(orDefault(c.Cluster.PodCIDRs(), DefaultPodCIDR), orDefault(c.Cluster.ServiceCIDRs(), DefaultServiceCIDR))
 }
 
 func orDefault(given []netip.Prefix, text string) []netip.Prefix {
@@ -123,30 +157,50 @@ func list(all []netip.Prefix) string {
 	return text
 }
 
-// problem adds a problem about the value at the path of keys, or if there is none about the mapping around it.
-func (m *merger) problem(message string, keys ...string) {
-	path, at := "", m.root
-	var file string
-	for _, key := range keys {
-		path = join(path, key)
-		if at != nil {
-			at = get(at, key)
-		}
-		if at != nil && m.files[at] != "" {
-			file = m.files[at]
-		}
-	}
-	p := Problem{File: file, Path: path, Message: message}
-	if at != nil {
-		p.Line = line(at)
-	}
-	m.problems = append(m.problems, p)
+// place is where an owner wrote something. It is a Problem without a message.
+type place Problem
+
+// at returns the place of the value at a path of keys.
+func (m *merger) at(keys ...string) place {
+	return m.placeOf(get(m.root, keys...), strings.Join(keys, "."))
 }
 
-// line returns the line of the first value in n. Lists from k3s_args have no line.
-func line(n *yaml.Node) int {
-	if n.Line == 0 && len(n.Content) > 0 {
-		return n.Content[0].Line
+// placeOf returns the place of n, or of the first value in it if it comes from several sources.
+func (m *merger) placeOf(n *yaml.Node, path string) place {
+	for n != nil && m.files[n] == "" && len(n.Content) > 1 {
+		n = n.Content[1]
 	}
-	return n.Line
+	if n == nil {
+		return place{Path: path}
+	}
+	return place{File: m.files[n], Line: n.Line, Path: path}
+}
+
+func (m *merger) refuse(at place, message string) {
+	at.Message = message
+	m.problems = append(m.problems, Problem(at))
+}
+
+func (m *merger) warn(at place, message string) {
+	at.Message = message
+	m.warnings = append(m.warnings, Problem(at))
+}
+
+// complain warns in a document of k3OS, and refuses in all others.
+func (m *merger) complain(at place, message string) {
+	if m.k3os[at.File] {
+		m.warn(at, message)
+	} else {
+		m.refuse(at, message)
+	}
+}
+
+// problem refuses the value at the path of keys.
+func (m *merger) problem(message string, keys ...string) { m.refuse(m.at(keys...), message) }
+
+// lacks refuses the value at the path of keys because another one is missing.
+func (m *merger) lacks(message string, keys ...string) {
+	at := m.at(keys...)
+	at.Incomplete = m.k3os[at.File]
+	m.refuse(at, message)
 }

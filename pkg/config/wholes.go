@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
-	"slices"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -25,8 +24,6 @@ func whole(t reflect.Type) func(r *reader, n *yaml.Node, path string) {
 		return wholeDatastore
 	case reflect.TypeFor[Cluster]():
 		return wholeCluster
-	case reflect.TypeFor[Cairn]():
-		return wholeCairn
 	case reflect.TypeFor[Registries]():
 		return wholeRegistries
 	case reflect.TypeFor[Window]():
@@ -79,33 +76,6 @@ func wholeFile(r *reader, n *yaml.Node, path string) {
 			at = content
 		}
 		r.problem(at, join(path, "content"), err.Error())
-	}
-}
-
-func wholeInterface(r *reader, n *yaml.Node, path string) {
-	var i Interface
-	if err := n.Decode(&i); err != nil {
-		r.problem(n, path, "not readable")
-		return
-	}
-	var own []netip.Prefix
-	for _, a := range i.Addresses {
-		own = append(own, netip.MustParsePrefix(a)) // checked by "prefix"
-	}
-	is4 := func(p netip.Prefix) bool { return p.Addr().Is4() }
-	switch {
-	case !i.DHCP && len(own) == 0:
-		r.problem(n, path, "want dhcp: true or addresses")
-	case i.DHCP && slices.ContainsFunc(own, is4):
-		r.problem(get(n, "addresses"), join(path, "addresses"), "an IPv4 address beside dhcp: true; want one of the two")
-	}
-	if i.Gateway == "" {
-		return
-	}
-	gateway := netip.MustParseAddr(i.Gateway)
-	inside := func(p netip.Prefix) bool { return p.Contains(gateway) }
-	if !gateway.IsLinkLocalUnicast() && !slices.ContainsFunc(own, inside) {
-		r.problem(get(n, "gateway"), join(path, "gateway"), "is in no network of addresses, got "+shown(i.Gateway))
 	}
 }
 

@@ -31,11 +31,12 @@ import (
 	"github.com/cairn-os/cairn/pkg/machine/clock"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
+	"github.com/cairn-os/cairn/pkg/machine/sshkeys"
 	"github.com/cairn-os/cairn/pkg/upgrade/nodeupgrade"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-// Options configure a Machine. All but Kubeconfig, Membership, Token and NTPServers are required.
+// Options configure a Machine. All but Kubeconfig, Membership, Token, NTPServers and SSHKeys are required.
 type Options struct {
 	Node string // name of the Kubernetes node
 	// Kubeconfig is the path of the kubelet's. Empty: this machine is no Kubernetes node, as a witness is none.
@@ -46,8 +47,10 @@ type Options struct {
 	LogDir     string // of the supervised processes
 	Token      string // cairn.token
 	NTPServers []string
-	KeepTime   bool   // false where the clock is another's: in container mode
-	TimeStamp  string // path of the file that keeps the time for the next boot; needed with KeepTime
+	KeepTime   bool     // false where the clock is another's: in container mode
+	TimeStamp  string   // path of the file that keeps the time for the next boot; needed with KeepTime
+	SSHKeys    []string // ssh_authorized_keys
+	Idle       bool     // the machine is no node, so it has no Upgrades
 	Upgrades   Upgrades
 	Log        *slog.Logger
 }
@@ -132,8 +135,13 @@ func (m *Machine) Run(ctx context.Context) error {
 		wg.Go(func() { clockfile.Keep(ctx, m.opt.TimeStamp, clockfile.Interval, m.synced, m.opt.Log) })
 	}
 	api := &machineapi.Server{Init: m.init, Status: m.Status, LogDir: m.opt.LogDir, Channel: m.newest, Log: m.opt.Log}
-	if m.upgrades, err = m.newUpgrades(ctx); err != nil {
-		m.opt.Log.Error("this machine cannot be upgraded", "error", err)
+	wg.Go(func() {
+		sshkeys.Fetcher{Root: "/", Entries: m.opt.SSHKeys, Say: func(line string) { m.say(ctx, line) }}.Run(ctx)
+	})
+	if !m.opt.Idle {
+		if m.upgrades, err = m.newUpgrades(ctx); err != nil {
+			m.opt.Log.Error("this machine cannot be upgraded", "error", err)
+		}
 	}
 	if m.opt.Kubeconfig != "" {
 		wg.Go(func() {
@@ -240,6 +248,14 @@ func (m *Machine) observe(ctx context.Context, o nodewatch.Observation) {
 		req.Mark = readyMark
 	}
 	if err := m.init.Do(ctx, req); err != nil {
+		m.opt.Log.Warn("announce", "error", err)
+	}
+}
+
+// say writes a line to the log and to the console.
+func (m *Machine) say(ctx context.Context, line string) {
+	m.opt.Log.Info(line)
+	if err := m.init.Do(ctx, initctl.Request{Verb: initctl.VerbAnnounce, Text: plain(line)}); err != nil {
 		m.opt.Log.Warn("announce", "error", err)
 	}
 }

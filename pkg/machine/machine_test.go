@@ -62,8 +62,9 @@ func (p *pid1) Reboot() error {
 	}
 	return p.tell("reboot")
 }
-func (p *pid1) PowerOff() error      { return p.tell("poweroff") }
-func (p *pid1) Announce(s, m string) { p.tell("announce " + s) }
+func (p *pid1) PowerOff() error            { return p.tell("poweroff") }
+func (p *pid1) Reload(time.Duration) error { return p.tell("reload") }
+func (p *pid1) Announce(s, m string)       { p.tell("announce " + s) }
 
 // start runs a Machine beside a pid1 and returns its client.
 func start(t *testing.T, change ...func(*Options)) (*machineapi.Client, *pid1, string) {

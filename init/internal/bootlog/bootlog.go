@@ -30,7 +30,8 @@ func ToKernel() *log.Logger {
 		return ToStderr()
 	}
 	logger.SetPrefix("")
-	logger.SetOutput(kmsg.NewWriter(f, kmsg.Info, "cairn: "))
+	// So high a level keeps these lines on a console that the owner has made quiet, as k3OS's example does with kernel.printk.
+	logger.SetOutput(kmsg.NewWriter(f, kmsg.Error, "cairn: "))
 	return logger
 }
 

@@ -1,119 +1,177 @@
 package system
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cairn-os/cairn/init/internal/guard"
+	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/generation"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-// Places of the configuration on a node, below the root.
-const (
-	seedConfig      = "run/cairn/sys/seed/config.yaml"
-	ownerConfig     = "var/lib/cairn/config.yaml"
-	ownerConfigDir  = "var/lib/cairn/config.d"
-	effectiveConfig = "run/cairn/config.yaml"
-)
+func (m *machine) generations() generation.Store {
+	return generation.Store{Dir: generation.Dir, Release: m.release.Version, Schema: release.ConfigSchema}
+}
+
+// environment returns that of the programs which init starts. c may be nil.
+func environment(c *config.Config) []string {
+	env := []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8"}
+	if c != nil {
+		for key, value := range c.Cairn.Environment { // proxies, mostly
+			env = append(env, key+"="+value)
+		}
+	}
+	return env
+}
 
 func (m *machine) loadConfig(context.Context) error {
-	running := generation.Store{Dir: generation.Dir, Release: m.release.Version, Schema: release.ConfigSchema}
-	c, used, err := mergeConfig("/", running, m.opt.Line, m.seedErr, m.log.Printf)
-	if err != nil {
-		return err
+	l := chooseConfig("/", m.generations(), m.opt.Line, m.seedErr, m.log.Printf)
+	if l.status.Idle == status.IdleWrong && m.slot.current() != nil {
+		return errors.New(l.status.Problem) // the release before could read it, and shall be back soon
 	}
-	m.config, m.generation = c, used
-	for key, value := range c.Cairn.Environment { // proxies, mostly
-		m.commands.env = append(m.commands.env, key+"="+value)
+	switch install := wantedInstall(l, m.data.disk); {
+	case m.opt.Container || !install.Wanted():
+	case l.status.Problem != "": // neither install by an earlier document, nor run as the machine that it describes
+		l.status.Idle = status.IdleWrong
+	default:
+		m.install, l.status.Idle = install, status.IdleInstaller
 	}
-	m.slot.setDeadline(c.Cairn.Health.Deadline())
+	if l.status.Idle != "" {
+		var err error
+		if l.config, l.document, err = l.config.Reachable(); err != nil {
+			return err
+		}
+	}
+	if err := atomicfile.Write(sources.Effective, l.document, 0o600); err != nil {
+		return fmt.Errorf("write effective configuration: %w", err)
+	}
+	m.config, m.generation, m.commands.env = l.config, l.status, environment(l.config)
+	m.slot.setDeadline(m.config.Cairn.Health.Deadline())
 	return nil
 }
 
-// mergeConfig merges the sources and writes the effective document for the other processes. If a source is wrong or cannot
-// be read, it uses the last generation that this release can read, as a whole. Without one it fails. seedErr is why the
-// seed's partition could not be read.
-func mergeConfig(
-	root string, kept generation.Store, line cmdline.Line, seedErr error, logf guard.Logf,
-) (c *config.Config, used status.Config, err error) {
-	sources, err := sources(root, line)
+// loaded is the configuration of a boot.
+type loaded struct {
+	config   *config.Config
+	document []byte // nil if the configuration is only what could be salvaged
+	status   status.Config
+}
+
+// chooseConfig merges the sources. If one is wrong or cannot be read, it takes the last generation that this release can read,
+// as a whole. Without one it returns what is right in the sources, and status.IdleWrong. seedErr is why the seed's partition
+// could not be read.
+func chooseConfig(root string, kept generation.Store, line cmdline.Line, seedErr error, logf guard.Logf) (l loaded) {
+	all, warnings, err := sources.Find(root, line)
 	if seedErr != nil {
 		err = errors.Join(fmt.Errorf("the seed configuration cannot be read: %w", seedErr), err)
 	}
-	var document []byte
-	if err == nil {
-		c, document, err = config.Merge(sources)
+	for _, w := range config.Warnings(all) {
+		warnings = append(warnings, w.String())
 	}
-	if err == nil {
-		number, err := kept.Keep(sources, time.Now())
-		if err != nil {
-			logf("generations of the configuration: %v", err)
-		}
-		used = status.Config{Generation: number, Release: kept.Release}
-	} else if c, document, used, err = goBack(kept, line, err, logf); err != nil {
-		return nil, used, err
-	}
-	for _, text := range config.Warnings(c, line) {
+	for _, text := range warnings {
 		logf("warning: %s", text)
 	}
-	if err := atomicfile.Write(filepath.Join(root, effectiveConfig), document, 0o600); err != nil {
-		return nil, used, fmt.Errorf("write effective configuration: %w", err)
+	l.status.Warnings = warnings
+	if err == nil {
+		l.config, l.document, err = config.Merge(all)
 	}
-	return c, used, nil
-}
-
-// goBack uses an earlier configuration and prints what is wrong with the present one.
-func goBack(
-	kept generation.Store, line cmdline.Line, wrong error, logf guard.Logf,
-) (c *config.Config, document []byte, used status.Config, err error) {
+	if err == nil {
+		if l.status.Generation, err = kept.Keep(all, time.Now()); err != nil {
+			logf("generations of the configuration: %v", err)
+		}
+		l.status.Release = kept.Release
+		return l
+	}
+	l.status.Problem = err.Error()
 	g, c, document, err := kept.Use(config.CommandLine(line))
-	switch {
-	case errors.Is(err, generation.ErrNone):
-		return nil, nil, used, wrong
-	case c == nil:
-		return nil, nil, used, errors.Join(wrong, err)
+	if err != nil && !errors.Is(err, generation.ErrNone) {
+		logf("earlier configurations: %v", err)
 	}
+	if c == nil {
+		l.config, l.status.Idle = config.Salvage(all), status.IdleWrong
+		return l
+	}
+	l.config, l.document, l.status.Generation, l.status.Release = c, document, g.Number, g.Release
 	logf("THE CONFIGURATION IS WRONG OR CANNOT BE READ. Generation %d is used, which %s kept on %s:",
 		g.Number, orNone(g.Release), g.Kept.Format(time.DateOnly))
-	for text := range strings.SplitSeq(errors.Join(wrong, err).Error(), "\n") {
-		logf("  %s", text)
-	}
-	return c, document, status.Config{Generation: g.Number, Release: g.Release, Problem: wrong.Error()}, nil
+	indent(logf, l.status.Problem)
+	return l
 }
 
-// sources returns the documents that exist. Later ones win.
-func sources(root string, line cmdline.Line) ([]config.Source, error) {
-	names, err := filepath.Glob(filepath.Join(root, ownerConfigDir, "*.yaml")) // in lexical order
-	if err != nil {
-		return nil, err
+func indent(logf guard.Logf, lines string) {
+	for text := range strings.SplitSeq(lines, "\n") {
+		logf("  %s", text)
 	}
-	var all []config.Source
-	add := func(path string) error {
-		s, err := config.ReadSource(path)
-		if errors.Is(err, fs.ErrNotExist) {
+}
+
+// wantedInstall returns how the system on disk shall install itself. An installed system never does. A stick without any
+// configuration asks on the console: nobody could log in to it.
+func wantedInstall(l loaded, disk string) config.Install {
+	if _, err := os.Stat(filepath.Join(bootloader.Mount, bootloader.Installed)); err == nil {
+		return config.Install{}
+	}
+	if bus, _ := os.Readlink("/sys/block/" + disk); strings.Contains(bus, "/usb") && len(l.config.Settings()) == 0 {
+		return config.Install{Device: config.Ask}
+	}
+	return l.config.Cairn.Install
+}
+
+// readDataSources copies the document of a CD to the data partition, where it stays when the CD is taken out.
+func (m *machine) readDataSources(context.Context) error {
+	all, _, err := sources.Find("/", m.opt.Line)
+	all = slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == sources.UserData }) // a CD cannot ask for itself
+	if !slices.Contains(config.Salvage(all).Cairn.DataSources, config.DataCD) {
+		if _, _, wrong := config.Merge(all); err == nil && wrong == nil && m.seedErr == nil { // else the key may only be unreadable
+			if err := os.Remove(sources.UserData); !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+		}
+		return nil
+	}
+	drives, _ := filepath.Glob("/dev/sr[0-9]*") // the pattern is right
+	for _, drive := range drives {
+		data, err := readCD(drive)
+		if err != nil {
+			m.log.Printf("cairn.data_sources: %s is skipped: %v", drive, err)
+			continue
+		}
+		if kept, _ := os.ReadFile(sources.UserData); bytes.Equal(kept, data) {
 			return nil
 		}
-		all = append(all, s)
-		return err
+		m.log.Printf("cairn.data_sources: the document of %s is kept as %s", drive, sources.UserData)
+		return atomicfile.Write(sources.UserData, data, 0o600)
 	}
-	if err := add(filepath.Join(root, seedConfig)); err != nil {
+	return nil
+}
+
+// readCD returns the document of a CD for cloud-init's NoCloud, for k3OS, or of OpenStack's config drive.
+func readCD(drive string) (data []byte, err error) {
+	const dir = "/run/cairn/cd"
+	if err := (mount.Mount{Source: drive, Target: dir, Type: "iso9660", Flags: unix.MS_RDONLY | noSuid | noDev | noExec}).Apply("/"); err != nil {
 		return nil, err
 	}
-	all = append(all, config.CommandLine(line))
-	for _, name := range append([]string{filepath.Join(root, ownerConfig)}, names...) {
-		if err := add(name); err != nil {
-			return nil, err
+	defer func() { err = errors.Join(err, unix.Unmount(dir, 0)) }()
+	for _, name := range []string{"user-data", "config", "openstack/latest/user_data"} {
+		if s, err := config.ReadSource(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
+			return s.Data, err
 		}
 	}
-	return all, nil
+	return nil, errors.New("it has no file user-data")
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/generation"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
 // tree is a root with the given files.
@@ -55,6 +56,16 @@ type console struct{ strings.Builder }
 
 func (c *console) logf(format string, args ...any) { fmt.Fprintf(c, format+"\n", args...) }
 
+// mergeConfig returns the configuration of a node, or why the machine is none.
+func mergeConfig(root string, kept generation.Store, line cmdline.Line, seedErr error, logf func(string, ...any)) (*config.Config, status.Config, error) {
+	l := chooseConfig(root, kept, line, seedErr, logf)
+	if l.status.Idle != "" {
+		return l.config, l.status, errors.New(l.status.Problem)
+	}
+	c, err := config.Parse("effective", l.document)
+	return c, l.status, err
+}
+
 // booted is a root on which a boot went well with the given files, which then become others.
 func booted(t *testing.T, first, then map[string]string) string {
 	t.Helper()
@@ -72,11 +83,11 @@ func booted(t *testing.T, first, then map[string]string) string {
 
 func TestMergeConfigOrder(t *testing.T) {
 	root := tree(t, map[string]string{
-		seedConfig:                    "hostname: seed\nrun_cmd: [seed]\n",
-		ownerConfig:                   "hostname: owner\n",
-		ownerConfigDir + "/b.yaml":    "hostname: last\n",
-		ownerConfigDir + "/a.yaml":    "hostname: first\ncairn: {labels: {store: \"1\"}}\n",
-		ownerConfigDir + "/notes.txt": "not: a config\n",
+		sources.Seed:               "hostname: seed\nrun_cmd: [seed]\n",
+		sources.Owner:              "hostname: owner\n",
+		sources.Dir + "/b.yaml":    "hostname: last\n",
+		sources.Dir + "/a.yaml":    "hostname: first\ncairn: {labels: {store: \"1\"}}\n",
+		sources.Dir + "/notes.txt": "not: a config\n",
 	})
 	c, used, err := mergeConfig(root, generations(root), cmdline.Parse("hostname=line cairn.token=abcdefghijklmnop"), nil, t.Logf)
 	if err != nil {
@@ -85,29 +96,19 @@ func TestMergeConfigOrder(t *testing.T) {
 	if c.Hostname != "last" || c.Cairn.Labels["store"] != "1" || len(c.RunCmd) != 1 || c.Cairn.Token == "" {
 		t.Errorf("merged %+v; want the strongest of each", c)
 	}
-	if want := (status.Config{Generation: 1, Release: "0.2.0"}); used != want {
-		t.Errorf("the generation is %+v; want %+v", used, want)
-	}
-	kept, err := config.Load(filepath.Join(root, effectiveConfig))
-	if err != nil || kept.Hostname != "last" {
-		t.Errorf("the effective document is %+v, %v; want the merged configuration", kept, err)
-	}
-	if info, err := os.Stat(filepath.Join(root, effectiveConfig)); err != nil || info.Mode().Perm() != 0o600 {
-		t.Errorf("the effective document has mode %v; want 0600, for it holds secrets", info.Mode())
+	if used.Generation != 1 || used.Release != "0.2.0" || !strings.Contains(strings.Join(used.Warnings, "\n"), "notes.txt is not read") {
+		t.Errorf("the status is %+v; want generation 1 of 0.2.0, and the file that is not read", used)
 	}
 }
 
 func TestMergeConfigBad(t *testing.T) {
-	bad := map[string]string{ownerConfig: "hostname: fine\nhostnam: typo\n"}
+	bad := map[string]string{sources.Owner: "hostname: fine\nhostnam: typo\n"}
 	root := tree(t, bad)
-	_, _, err := mergeConfig(root, generations(root), cmdline.Line{}, nil, t.Logf)
-	if err == nil || !strings.Contains(err.Error(), "config.yaml:2: hostnam") {
+	salvaged, _, err := mergeConfig(root, generations(root), cmdline.Line{}, nil, t.Logf)
+	if err == nil || salvaged.Hostname != "fine" || !strings.Contains(err.Error(), "config.yaml:2: hostnam") {
 		t.Errorf("without an earlier one: %v; want the problem with its line", err)
 	}
-	if _, err := os.Stat(filepath.Join(root, effectiveConfig)); err == nil {
-		t.Error("a bad configuration was left for the other processes")
-	}
-	root = booted(t, map[string]string{ownerConfig: "hostname: good\n"}, bad)
+	root = booted(t, map[string]string{sources.Owner: "hostname: good\n"}, bad)
 	var said console
 	c, used, err := mergeConfig(root, generations(root), cmdline.Parse("run_cmd=today"), nil, said.logf)
 	if err != nil || c.Hostname != "good" {
@@ -122,9 +123,6 @@ func TestMergeConfigBad(t *testing.T) {
 	if !strings.Contains(said.String(), "config.yaml:2: hostnam") || !strings.Contains(said.String(), "Generation 1 is used, which 0.2.0 kept") {
 		t.Errorf("the console said %q", said.String())
 	}
-	if got := read(t, root, effectiveConfig); !strings.Contains(got, "hostname: good\n") {
-		t.Errorf("the effective document is %q", got)
-	}
 	if all, err := generations(root).List(); err != nil || len(all) != 1 {
 		t.Errorf("there are %d generations, %v; want the good one alone", len(all), err)
 	}
@@ -132,12 +130,12 @@ func TestMergeConfigBad(t *testing.T) {
 
 // TestMergeConfigAfterRollback: what only the newer release could read is not looked at by the older one.
 func TestMergeConfigAfterRollback(t *testing.T) {
-	root := booted(t, map[string]string{ownerConfig: "hostname: old\n"}, map[string]string{ownerConfig: "hostname: new\n"})
+	root := booted(t, map[string]string{sources.Owner: "hostname: old\n"}, map[string]string{sources.Owner: "hostname: new\n"})
 	newer := generation.Store{Dir: filepath.Join(root, generation.Dir), Release: "0.3.0", Schema: 3}
 	if _, _, err := mergeConfig(root, newer, cmdline.Line{}, nil, t.Logf); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(root, ownerConfig), []byte("hostname: new\ncairn:\n  later: true\n"), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(root, sources.Owner), []byte("hostname: new\ncairn:\n  later: true\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	var said console
@@ -154,8 +152,8 @@ func TestMergeConfigAfterRollback(t *testing.T) {
 
 // TestMergeConfigBadTogether: sources that are good one by one and not together are no configuration either.
 func TestMergeConfigBadTogether(t *testing.T) {
-	root := booted(t, map[string]string{ownerConfig: "hostname: good\n"},
-		map[string]string{seedConfig: "cairn:\n  server_url: https://10.0.0.2:6443\n", ownerConfig: "hostname: owner\n"})
+	root := booted(t, map[string]string{sources.Owner: "hostname: good\n"},
+		map[string]string{sources.Seed: "cairn:\n  server_url: https://10.0.0.2:6443\n", sources.Owner: "hostname: owner\n"})
 	var said console
 	c, _, err := mergeConfig(root, generations(root), cmdline.Line{}, nil, said.logf)
 	if err != nil || c.Hostname != "good" {
@@ -168,7 +166,7 @@ func TestMergeConfigBadTogether(t *testing.T) {
 	if err != nil || c.EffectiveRole() != config.RoleAgent {
 		t.Errorf("with a token on the kernel command line: %+v, %v; want an agent", c, err)
 	}
-	if said := said.String(); !strings.Contains(said, "warning: cairn.token is on the kernel command line") || strings.Contains(said, "abcdefghijklmnop") {
+	if said := said.String(); !strings.Contains(said, "warning: kernel command line: cairn.token: every process") || strings.Contains(said, "abcdefghijklmnop") {
 		t.Errorf("the console said %q; want a warning without the token", said)
 	}
 }
@@ -176,7 +174,7 @@ func TestMergeConfigBadTogether(t *testing.T) {
 // TestMergeConfigWithoutSeed: what is left when the seed's partition cannot be read is another machine, with another name
 // and without its keys, and must not become a generation.
 func TestMergeConfigWithoutSeed(t *testing.T) {
-	root := booted(t, map[string]string{ownerConfig: "hostname: good\n"}, map[string]string{ownerConfig: "run_cmd: [a]\n"})
+	root := booted(t, map[string]string{sources.Owner: "hostname: good\n"}, map[string]string{sources.Owner: "run_cmd: [a]\n"})
 	c, _, err := mergeConfig(root, generations(root), cmdline.Line{}, os.ErrInvalid, t.Logf)
 	if err != nil || c.Hostname != "good" || len(c.RunCmd) != 0 {
 		t.Errorf("mergeConfig() = %+v, %v; want the earlier one", c, err)
@@ -185,14 +183,14 @@ func TestMergeConfigWithoutSeed(t *testing.T) {
 		t.Errorf("there are %d generations, %v; want the good one alone", len(all), err)
 	}
 	root = tree(t, nil)
-	if _, _, err := mergeConfig(root, generations(root), cmdline.Line{}, os.ErrInvalid, t.Logf); !errors.Is(err, os.ErrInvalid) {
+	if _, _, err := mergeConfig(root, generations(root), cmdline.Line{}, os.ErrInvalid, t.Logf); err == nil || !strings.Contains(err.Error(), "seed configuration cannot be read") {
 		t.Errorf("without an earlier one: %v; want why the seed cannot be read", err)
 	}
 }
 
 // TestMergeConfigEmpty: no configuration at all is one, too.
 func TestMergeConfigEmpty(t *testing.T) {
-	root := booted(t, nil, map[string]string{ownerConfig: "x: y\n"})
+	root := booted(t, nil, map[string]string{sources.Owner: "x: y\n"})
 	if c, _, err := mergeConfig(root, generations(root), cmdline.Line{}, nil, t.Logf); err != nil || c == nil {
 		t.Errorf("with a typo after an empty one: %v, %v; want the empty one", c, err)
 	}

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
+	"github.com/cairn-os/cairn/pkg/config/change"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 )
@@ -24,10 +26,10 @@ func (h handler) Status() status.Status {
 		Hostname: m.hostname, Release: status.Release(m.release), UptimeS: status.InSeconds(m.opt.Since()),
 		Phases: slices.Clone(m.phases), Timeline: slices.Clone(m.marks), Watchdog: m.opt.Watchdog.Status(),
 	}
-	net := m.network
+	net, c, generation := m.network, m.config, m.generation
 	m.mu.Unlock()
-	if m.config != nil { // set before the socket listens
-		s.Role, s.Server, s.Config = m.role(), m.config.Cairn.Server(), &m.generation
+	if c != nil { // set before the socket listens
+		s.Role, s.Server, s.Config = role(c), c.Cairn.Server(), &generation
 	}
 	s.Slot, s.Trial = m.slot.status()
 	s.DataDisk = m.data.errors.status()
@@ -97,8 +99,17 @@ func (m *machine) request(a power.Action) {
 
 // wait is the main loop. It returns when somebody asks the node to stop, or when ctx ends.
 func (m *machine) wait(ctx context.Context) power.Action {
+	var tryEnds <-chan time.Time
 	for {
 		select {
+		case try := <-m.reloads:
+			tryEnds = reload(ctx, m, try)
+		case <-tryEnds:
+			m.log.Print("nobody has confirmed the configuration on trial: the old one comes back")
+			tried := m.config
+			if tryEnds = reload(ctx, m, 0); m.config == tried || !change.Undone(tried, m.config) {
+				return power.Reboot // only a boot brings the old state back
+			}
 		case <-ctx.Done():
 			return power.None
 		case a := <-m.requests:

@@ -30,6 +30,13 @@ func (m *machine) setHostname(context.Context) error {
 	if err != nil {
 		m.log.Print(err) // use the name for this boot only
 	}
+	if m.config.Cairn.Cluster.UniqueName && m.config.Hostname != "" {
+		own, err := hostname("/", "")
+		if err != nil {
+			m.log.Print(err)
+		}
+		name += strings.TrimPrefix(own, "cairn")
+	}
 	m.hostname = name
 	if err := unix.Sethostname([]byte(name)); err != nil {
 		return fmt.Errorf("set hostname %s: %w", name, err)

@@ -8,12 +8,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/cairn-os/cairn/init/internal/guard"
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/boot/network"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // leaseDir keeps the last DHCP leases for a boot without a DHCP server.
@@ -85,7 +87,7 @@ func (m *machine) loadFirewall(ctx context.Context) error {
 		m.log.Print("the configuration turns the firewall off: every device of the network reaches pods and Services")
 		return nil
 	}
-	rules := firewall.Rules{Role: membership.Role(m.role()), Open: settings.Open}
+	rules := firewall.Rules{Role: membership.Role(role(m.config)), Open: settings.Open}
 	if member, err := membership.Load(membership.Path); err == nil {
 		rules.Services = member.Settings.ServiceCIDRs
 	}
@@ -125,7 +127,20 @@ func (m *machine) startNetwork(ctx context.Context) error {
 		}
 		return err
 	}
+	if member, err := membership.Load(membership.Path); err == nil {
+		warnOfOverlap(m.log.Printf, n.Addresses(), slices.Concat(member.Settings.PodCIDRs, member.Settings.ServiceCIDRs))
+	} else {
+		warnOfOverlap(m.log.Printf, n.Addresses(), m.config.Cairn.Networks())
+	}
 	return nil
+}
+
+func warnOfOverlap(logf guard.Logf, lans, cluster []netip.Prefix) {
+	for _, lan := range lans {
+		if text := config.Overlap(lan, cluster); text != "" {
+			logf("warning: %s", text)
+		}
+	}
 }
 
 // consoleLogger returns a logger that prints on the console.

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// commandTimeout is for all commands of run_cmd together: one that hangs must not keep a shop closed.
+	// commandTimeout is for all commands of a phase together: one that hangs must not keep a shop closed.
 	commandTimeout = 10 * time.Minute
 	networkTimeout = 30 * time.Second
 	// checkTimeout is for e2fsck on a very large and slow disk.
@@ -41,6 +41,14 @@ func (m *machine) bootPhases() []sequence.Phase {
 	swap := func(ctx context.Context) error { return startSwap(ctx, m.config.Cairn.ZRAM, &m.devices, &m.commands) }
 	joinWiFi := func(ctx context.Context) error { return (&wifi{commands: &m.commands}).start(ctx, m.config.Cairn) }
 	arguments := func(context.Context) error { return keepArguments(m) }
+	password := func(ctx context.Context) error { return setPassword(ctx, m.commands, m.config.Cairn.Password) }
+	early := func(ctx context.Context) error {
+		return errors.Join(provision.RunCommands(ctx, m.commands.run, "init_cmd", m.config.InitCmd),
+			provision.RunCommands(ctx, m.commands.run, "boot_cmd", m.config.BootCmd))
+	}
+	late := func(ctx context.Context) error {
+		return provision.RunCommands(ctx, m.commands.run, "run_cmd", m.config.RunCmd)
+	}
 	slots := func() bool { _, ok := m.opt.Line.Get("cairn.slot"); return m.opt.Container && ok }
 	return []sequence.Phase{
 		{Name: "file systems", Run: mountPseudo, Timeout: time.Minute, RunWhen: hardware},
@@ -57,6 +65,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "disk errors", Run: noteRepairs, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "crash logs", Run: m.keepCrashLogs, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "etc", Run: mountEtc, Timeout: 30 * time.Second, RunWhen: hardware},
+		{Name: "data sources", Run: m.readDataSources, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "config", Run: m.loadConfig, Timeout: time.Minute},
 		{Name: "modules", Run: loadModules, Timeout: 2 * time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "hostname", Run: m.setHostname, Timeout: time.Minute, Policy: sequence.Report},
@@ -64,11 +73,13 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "swap", Run: swap, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "files", Run: m.writeFiles, Timeout: 2 * time.Minute, Policy: sequence.Report},
 		{Name: "ssh keys", Run: m.setUpSSH, Timeout: 2 * time.Minute, Policy: sequence.Report},
+		{Name: "password", Run: password, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
+		{Name: "early commands", Run: early, Timeout: commandTimeout, Policy: sequence.Report},
 		{Name: "firewall", Run: m.loadFirewall, Timeout: 30 * time.Second, Policy: sequence.Report},
 		{Name: "wifi", Run: joinWiFi, Timeout: time.Minute, Policy: sequence.Report},
 		{Name: "network", Run: m.startNetwork, Timeout: networkTimeout + 30*time.Second, Policy: sequence.Report},
 		{Name: "kernel arguments", Run: arguments, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
-		{Name: "commands", Run: m.runCommands, Policy: sequence.Report, Timeout: commandTimeout},
+		{Name: "commands", Run: late, Timeout: commandTimeout, Policy: sequence.Report},
 		{Name: "services", Run: m.startServices, Timeout: time.Minute},
 	}
 }
@@ -149,7 +160,7 @@ func (m *machine) setSysctls(context.Context) error {
 // keepArguments hands cairn.kernel_args to GRUB, and restarts the machine if they are new. A release on trial leaves them alone: the
 // restart would cost it a try.
 func keepArguments(m *machine) error {
-	if m.seedErr != nil || m.slot.current() != nil {
+	if m.seedErr != nil || m.slot.current() != nil || m.generation.Idle != "" {
 		return nil
 	}
 	running, err := os.ReadFile(cmdline.Path)
@@ -173,9 +184,4 @@ func (m *machine) writeFiles(context.Context) error {
 		provision.TimeZone("/", m.config.Cairn.TimeZone),
 		provision.WriteFiles("/", m.config.WriteFiles),
 	)
-}
-
-func (m *machine) runCommands(ctx context.Context) error {
-	run := func(ctx context.Context, argv []string) error { return m.commands.run(ctx, argv...) }
-	return provision.RunCommands(ctx, run, m.config.RunCmd)
 }

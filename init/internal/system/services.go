@@ -15,6 +15,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 )
@@ -60,7 +61,7 @@ const (
 // the same time as the only server's apiserver.
 func services(total int64, ssh bool, datastore config.DatastoreKind, role string) []supervise.Service {
 	const (
-		conf = "/" + effectiveConfig
+		conf = sources.Effective
 		// The store's socket for cairnctl: storeapi.Socket. That package uses HTTP, which init must not link.
 		storeAdmin = "/run/cairn/store-admin.sock"
 	)
@@ -140,9 +141,23 @@ func withDatastore(table []supervise.Service, datastore config.DatastoreKind) []
 	return table
 }
 
+// idle reduces the table to what a machine that is no node runs. cairnd keeps its clock, and fetches its owner's keys.
+func idle(table []supervise.Service) (left []supervise.Service) {
+	for _, s := range table {
+		switch s.Name {
+		case "cairnd":
+			s.Argv = append(s.Argv, "--idle")
+			fallthrough
+		case "sshd":
+			left = append(left, s)
+		}
+	}
+	return left
+}
+
 // role returns the role that the machine joined with, or before it has joined that of the configuration.
-func (m *machine) role() string {
-	return string(membership.RoleOf(membership.Path, membership.Role(m.config.EffectiveRole())))
+func role(c *config.Config) string {
+	return string(membership.RoleOf(membership.Path, membership.Role(c.EffectiveRole())))
 }
 
 // startServices starts the control socket and the supervisor. They run until shutdown.
@@ -151,11 +166,17 @@ func (m *machine) startServices(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	table := services(total, len(m.config.SSHAuthorizedKeys) > 0, m.config.Cairn.Datastore.Kind(), m.role())
+	table := services(total, len(m.config.SSHAuthorizedKeys) > 0, m.config.Cairn.Datastore.Kind(), role(m.config))
 	if slices.Contains(m.config.Cairn.Modules, "iscsi_tcp") && !m.opt.Container {
 		table = append(table, supervise.Service{
 			Name: "iscsid", Argv: []string{"/usr/sbin/iscsid", "--foreground"}, OOMScore: -950, MainOnly: true, // volumes wait for it
 		})
+	}
+	if m.generation.Idle != "" {
+		table = idle(table)
+	}
+	if !m.opt.Container {
+		table = append(table, consoleServices(terminals(), m.config.Cairn.Password != "", m.install)...)
 	}
 	if m.opt.Container {
 		m.log.Print("in a container the host decides which process it kills when memory runs out: OOM scores are not set")
@@ -173,7 +194,7 @@ func (m *machine) startServices(ctx context.Context) error {
 		}
 		m.log.Printf("services share one cgroup: %v", err)
 	}
-	if err := tree.Protect(membership.Role(m.role()).ReservedMemory(total)); err != nil {
+	if err := tree.Protect(membership.Role(role(m.config)).ReservedMemory(total)); err != nil {
 		m.log.Print(err)
 	}
 	s, err := supervise.New(supervise.Options{

@@ -56,20 +56,22 @@ type machine struct {
 	release    release.Info
 	seedErr    error // why CAIRN_SYS could not be read
 	config     *config.Config
-	generation status.Config // that config is of
+	generation status.Config  // that config is of
+	install    config.Install // what an installer shall do
 	hostname   string
 	requests   chan power.Action
+	reloads    chan time.Duration      // see initctl.Request.Try
 	abort      context.CancelCauseFunc // ends the boot; does nothing after it
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards what follows, and config and generation once the services run
 	phases  []status.Phase
 	marks   []status.Mark
 	network *keeper // nil until its phase
 }
 
 func newMachine(opt Options, r *reaper.Reaper, abort context.CancelCauseFunc) *machine {
-	m := &machine{opt: opt, log: opt.Log, requests: make(chan power.Action, 4), abort: abort}
-	m.commands = commands{reaper: r, log: opt.Log, env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/root", "LANG=C.UTF-8"}}
+	m := &machine{opt: opt, log: opt.Log, requests: make(chan power.Action, 4), reloads: make(chan time.Duration, 1), abort: abort}
+	m.commands = commands{reaper: r, log: opt.Log, env: environment(nil)}
 	m.data.commands, m.data.errors.log = &m.commands, opt.Log
 	m.devices = devices{log: opt.Log, powerOff: func() { m.request(power.PowerOff) }}
 	m.slot.log, m.slot.since, m.slot.processes = opt.Log, opt.Since, m.services.status
@@ -151,6 +153,14 @@ func (m *machine) banner() {
 	running, _ := m.slot.status()
 	m.log.Printf("Cairn %s, node %s, slot %s (%s), %s: services started %v after power-on", m.release.Version, m.hostname,
 		orNone(running.Name), running.State, strings.Join(where, ", "), m.opt.Since().Round(10*time.Millisecond))
+	if m.generation.Idle == status.IdleWrong {
+		m.log.Print("THE CONFIGURATION IS WRONG, so this machine joins no cluster:")
+		indent(m.log.Printf, m.generation.Problem)
+		m.log.Print("Correct it on the card or disk, and start the machine again.")
+		if len(m.config.SSHAuthorizedKeys) > 0 || m.config.Cairn.Password != "" {
+			m.log.Print("Or log in, and see `cairnctl help config`.")
+		}
+	}
 }
 
 func orNone(s string) string {

@@ -2,7 +2,6 @@ package system
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -18,7 +17,7 @@ import (
 const (
 	supplicant       = "/usr/sbin/wpa_supplicant"
 	supplicantConfig = "/run/cairn/wpa_supplicant.conf"
-	// radioTimeout is how long the boot waits for the radio, whose driver loads firmware first.
+	// radioTimeout is how long a radio may take to appear: its driver loads firmware first.
 	radioTimeout = 15 * time.Second
 )
 
@@ -30,13 +29,15 @@ type wifi struct {
 	said string // the console's last line about it
 }
 
-// start joins the networks of c from now on, and waits until the machine has a radio.
+// start joins the networks of c from now on. A machine without a radio says so, and uses its cable: one document may serve many
+// kinds of boards.
 func (w *wifi) start(ctx context.Context, c config.Cairn) error {
 	if len(c.WiFi) == 0 {
 		return nil
 	}
 	if _, err := os.Stat(supplicant); err != nil {
-		return errors.New("cairn.wifi: only the images for ARM have Wi-Fi; remove the key")
+		w.say("cairn.wifi is not used: only the images for ARM have Wi-Fi")
+		return nil
 	}
 	text, err := network.SupplicantConfig(c.WiFi, c.WiFiCountry)
 	if err == nil {
@@ -47,16 +48,16 @@ func (w *wifi) start(ctx context.Context, c config.Cairn) error {
 	}
 	w.say("looking for the networks of cairn.wifi")
 	guard.Go(w.commands.log.Printf, "wifi", func() error { return w.run(context.WithoutCancel(ctx)) })
-	waiting, cancel := context.WithTimeout(ctx, radioTimeout)
-	defer cancel()
-	if awaitRadio(waiting) != nil {
-		return errors.New("cairn.wifi: this machine has no radio that Cairn can drive; see `cairnctl help boards`")
-	}
 	return nil
 }
 
 // run starts wpa_supplicant again whenever it ends.
 func (w *wifi) run(ctx context.Context) error {
+	waiting, cancel := context.WithTimeout(ctx, radioTimeout)
+	defer cancel()
+	if awaitRadio(waiting) != nil {
+		w.say("this machine has no radio that Cairn can drive; see `cairnctl help boards`")
+	}
 	for awaitRadio(ctx) == nil {
 		err := w.commands.stream(ctx, w, supplicant, "-D", "nl80211", "-i", network.Radio, "-c", supplicantConfig)
 		if retry.Pause(ctx, 10*time.Second) == nil {

@@ -48,6 +48,7 @@ func (n *node) Restart(p string) error {
 }
 func (n *node) Reboot() error              { return n.tell("reboot") }
 func (n *node) PowerOff() error            { return n.tell("poweroff") }
+func (n *node) Reload(time.Duration) error { return n.tell("reload") }
 func (n *node) Announce(text, mark string) { n.tell("announce %s as %q", text, mark) }
 
 // slotted is a node with slots, the state of which is on its disk.

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 )
@@ -31,6 +32,7 @@ const (
 	VerbReboot   Verb = "reboot"
 	VerbPowerOff Verb = "poweroff"
 	VerbAnnounce Verb = "announce" // prints a line on the console
+	VerbReload   Verb = "reload"   // applies the configuration's files; the status has the result
 	// VerbConfirm ends the deadline of a trial. init believes only the slot state on the disk, and reads it.
 	VerbConfirm Verb = "confirm"
 )
@@ -41,6 +43,8 @@ type Request struct {
 	Process string `json:"process,omitempty"` // for start, stop and restart
 	Text    string `json:"text,omitempty"`    // for announce
 	Mark    string `json:"mark,omitempty"`    // for announce: also adds a mark of this name to the status's timeline
+	// Try is for reload: init applies the document on trial, and drops it after this time. 0: it drops it now.
+	Try time.Duration `json:"try,omitempty"`
 }
 
 // response is the line that answers. Error is empty on success.
@@ -79,7 +83,7 @@ func ParseRequest(line []byte) (Request, error) {
 func (r Request) check() error {
 	var process, text bool
 	switch r.Verb {
-	case VerbStatus, VerbReboot, VerbPowerOff, VerbConfirm:
+	case VerbStatus, VerbReboot, VerbPowerOff, VerbConfirm, VerbReload:
 	case VerbStart, VerbStop, VerbRestart:
 		process = true
 	case VerbAnnounce:
@@ -94,6 +98,8 @@ func (r Request) check() error {
 		return fmt.Errorf("%w: verb %s with text %.40q", ErrRequest, r.Verb, r.Text)
 	case r.Mark != "" && !text:
 		return fmt.Errorf("%w: verb %s with mark %.40q", ErrRequest, r.Verb, r.Mark)
+	case r.Try < 0 || r.Try > 0 && r.Verb != VerbReload:
+		return fmt.Errorf("%w: verb %s with try %v", ErrRequest, r.Verb, r.Try)
 	case len(r.Process) > maxName || len(r.Mark) > maxName || len(r.Text) > maxText:
 		return fmt.Errorf("%w: argument too long", ErrRequest)
 	}

@@ -29,6 +29,8 @@ type Handler interface {
 	Restart(process string) error
 	Reboot() error
 	PowerOff() error
+	// Reload begins to apply the configuration; see Request.Try.
+	Reload(try time.Duration) error
 	// Announce prints "cairn: <text>" on the console. If mark is not "", it also adds the time to the status's
 	// timeline, once per name and boot.
 	Announce(text, mark string)
@@ -160,6 +162,8 @@ func (s *Server) perform(req Request) (response, error) {
 		return response{}, s.h.Reboot()
 	case VerbPowerOff:
 		return response{}, s.h.PowerOff()
+	case VerbReload:
+		return response{}, s.h.Reload(req.Try)
 	case VerbAnnounce:
 		s.h.Announce(req.Text, req.Mark)
 		return response{}, nil

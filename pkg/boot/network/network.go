@@ -50,7 +50,7 @@ type Options struct {
 type Network struct {
 	cfg     config.Network
 	options Options
-	plans   []plan
+	plans   map[string]plan
 	ports   map[int]*port // by link index; owned by Run
 	leases  chan leaseEvent
 	clients sync.WaitGroup
@@ -142,6 +142,7 @@ func (n *Network) watch(ctx context.Context) error {
 	if err := loopbackUp(); err != nil {
 		return err
 	}
+	n.makeMasters()
 	n.writeResolvConf()
 	done := make(chan struct{})
 	defer close(done)
@@ -229,6 +230,12 @@ func (n *Network) linkChanged(ctx context.Context, update netlink.LinkUpdate) {
 		n.loadLease(p)
 		n.ports[p.index] = p
 		n.options.Logger.Info("managing interface", "interface", p.name, "plan", plan.String())
+		if err := p.attach(); err != nil {
+			n.options.Logger.Error("cannot set up interface", "interface", p.name, "error", err)
+		}
+		if plan.master != "" {
+			attrs.RawFlags = 0 // it has changed since this event
+		}
 	}
 	n.linkState(ctx, p, attrs)
 	n.publish()

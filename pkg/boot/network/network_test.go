@@ -335,6 +335,8 @@ func TestPlanFor(t *testing.T) {
 		{"by name", byName, card("eth0", nil), true},
 		{"veth by name", byName, veth, true},
 		{"others unnamed", byName, card("eth1", nil), false},
+		{"others by *", map[string]config.Interface{"eth0": {}, "*": {DHCP: true}}, card("eth1", nil), true},
+		{"no veth by *", map[string]config.Interface{"*": {DHCP: true}}, veth, false},
 		{"by MAC", byMAC, card("eth7", nil), true},
 		{"by permanent MAC", byMAC, card("eth7", func(a *netlink.LinkAttrs) { a.HardwareAddr, a.PermHWAddr = nil, mac }), true},
 		{"other permanent MAC", byMAC, card("eth7", func(a *netlink.LinkAttrs) { a.PermHWAddr = net.HardwareAddr{2, 0, 0, 0, 0, 2} }), false},
@@ -385,4 +387,19 @@ func TestWireless(t *testing.T) {
 	if wireless(sys, "eth0") || !wireless(sys, "wlan0") {
 		t.Error("wireless does not tell wlan0 from eth0")
 	}
+}
+
+// TestBridge has a bridge whose member comes late, and a router outside of the prefix. TestVMConfig has a bond and VLANs.
+func TestBridge(t *testing.T) {
+	f := newFar(t)
+	n := newNetwork(t, config.Network{Interfaces: map[string]config.Interface{
+		"br0": {Bridge: []string{"eth0"}, Addresses: []string{"192.0.2.7/32"}, Gateway: "192.0.2.1"},
+	}}, testOptions(t))
+	start(t, n)
+	wait(t, n)
+	f.cable("eth0", "192.0.2.1/24")
+	eventually(t, "the router refuses a connection", func() bool {
+		_, err := net.DialTimeout("tcp", "192.0.2.1:1", time.Second)
+		return errors.Is(err, unix.ECONNREFUSED)
+	})
 }

@@ -2,9 +2,9 @@ package network
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -22,10 +22,16 @@ import (
 type plan struct {
 	name      string
 	mac       net.HardwareAddr // selects the interface, instead of name
+	driver    string           // the same
 	dhcp      bool
+	noIPv6    bool
 	mtu       int
 	addresses []netip.Prefix
 	routes    []route
+
+	link   netlink.Link // the bond or bridge to make; nil for none
+	master string       // the bond or bridge that the interface is a member of
+	vlans  []string     // the VLANs on it
 }
 
 // route is a route of a plan or a lease.
@@ -46,25 +52,41 @@ const (
 // defaultPlan is for wired interfaces if the configuration names none.
 var defaultPlan = plan{dhcp: true}
 
-func newPlans(interfaces map[string]config.Interface) ([]plan, error) {
-	var all []plan
-	var errs []error
+// newPlans returns the plans by name. It adds those of parents and members that have no entry of their own.
+func newPlans(interfaces map[string]config.Interface) (map[string]plan, error) {
+	all := map[string]plan{}
 	for name, i := range interfaces {
 		p, err := newPlan(name, i)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("interface %s: %w", name, err))
+			return nil, fmt.Errorf("interface %s: %w", name, err)
 		}
-		all = append(all, p)
+		all[name] = p
 	}
-	// Plans with a MAC come first: they are more specific.
-	slices.SortFunc(all, func(a, b plan) int {
-		return cmp.Or(-cmp.Compare(len(a.mac), len(b.mac)), strings.Compare(a.name, b.name))
-	})
-	return all, errors.Join(errs...)
+	carrier := func(name string) plan {
+		p := all[name]
+		p.name, p.noIPv6 = name, p.noIPv6 || !p.dhcp && len(p.addresses) == 0
+		return p
+	}
+	for name, i := range interfaces {
+		if parent, _ := config.VLAN(name); parent != "" {
+			if _, named := all[parent]; !named && interfaces[config.Others].DHCP {
+				all[parent] = all[config.Others]
+			}
+			p := carrier(parent)
+			p.vlans = append(p.vlans, name)
+			all[parent] = p
+		}
+		for _, member := range i.Members() {
+			p := carrier(member)
+			p.master, p.dhcp = name, false
+			all[member] = p
+		}
+	}
+	return all, nil
 }
 
 func newPlan(name string, i config.Interface) (plan, error) {
-	p := plan{name: name, dhcp: i.DHCP, mtu: i.MTU}
+	p := plan{name: name, driver: i.Driver, dhcp: i.DHCP, noIPv6: i.NoIPv6, mtu: i.MTU, link: newMaster(name, i)}
 	var err error
 	if i.MAC != "" {
 		if p.mac, err = net.ParseMAC(i.MAC); err != nil {
@@ -108,6 +130,12 @@ func (p plan) String() string {
 	for _, a := range p.addresses {
 		words = append(words, a.String())
 	}
+	if p.master != "" {
+		words = append(words, "member of "+p.master)
+	}
+	if len(p.vlans) > 0 {
+		words = append(words, "carries "+strings.Join(p.vlans, " "))
+	}
 	return strings.Join(words, " ")
 }
 
@@ -121,15 +149,24 @@ func (n *Network) planFor(link netlink.Link) (plan, bool) {
 	if len(mac) == 0 {
 		mac = attrs.HardwareAddr
 	}
-	for _, p := range n.plans {
-		if len(p.mac) > 0 && bytes.Equal(p.mac, mac) && physical(link) || len(p.mac) == 0 && p.name == attrs.Name {
-			return p, true
+	driver, _ := os.Readlink(filepath.Join("/sys/class/net", attrs.Name, "device/driver")) // software has none
+	for _, matches := range []func(plan) bool{                                             // the more specific first
+		func(p plan) bool { return len(p.mac) > 0 && bytes.Equal(p.mac, mac) && physical(link) },
+		func(p plan) bool { return len(p.mac) == 0 && p.driver == "" && p.name == attrs.Name },
+		func(p plan) bool { return p.driver == filepath.Base(driver) && physical(link) },
+	} {
+		for _, name := range slices.Sorted(maps.Keys(n.plans)) {
+			if matches(n.plans[name]) {
+				return n.plans[name], true
+			}
 		}
 	}
-	if n.options.WiFi && attrs.Name == Radio || len(n.plans) == 0 && physical(link) && !wireless("/sys/class/net", attrs.Name) {
+	wired := physical(link) && !wireless("/sys/class/net", attrs.Name)
+	if n.options.WiFi && attrs.Name == Radio || len(n.plans) == 0 && wired {
 		return defaultPlan, true
 	}
-	return plan{}, false
+	others, ok := n.plans[config.Others]
+	return others, ok && wired
 }
 
 // physical reports whether a link is a network card. Links that software makes have a kind (veth, bridge, vxlan, vlan

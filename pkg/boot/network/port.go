@@ -93,7 +93,11 @@ func (p *port) applyStatic() error {
 		if r.to.Bits() == 0 && r.metric == 0 {
 			r.metric = staticMetric + p.rank()
 		}
-		errs = append(errs, addRoute(p.kernelRoute(r, unix.RTPROT_STATIC, netip.Prefix{})))
+		k := p.kernelRoute(r, unix.RTPROT_STATIC, netip.Prefix{})
+		if !r.via.IsLinkLocalUnicast() && !slices.ContainsFunc(p.plan.addresses, func(a netip.Prefix) bool { return a.Contains(r.via) }) {
+			k.Flags |= int(netlink.FLAG_ONLINK)
+		}
+		errs = append(errs, addRoute(k))
 	}
 	return errors.Join(errs...)
 }

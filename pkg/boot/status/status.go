@@ -121,9 +121,23 @@ type Release struct {
 type Config struct {
 	Generation int    `json:"generation"` // 0: the machine could not keep it
 	Release    string `json:"release"`    // the release that kept it
-	// Problem lists what is wrong with the present configuration. The machine then uses an earlier one.
+	// Problem lists what is wrong with the present configuration. The machine then uses an earlier one, if it has one.
 	Problem string `json:"problem,omitempty"`
+	// Idle says why the machine is no node and joins no cluster: IdleWrong or IdleInstaller. It is "" for a node.
+	Idle     string   `json:"idle,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	// Reloads counts how often init has applied the files since the boot. ReloadError is what failed the last time.
+	Reloads     int    `json:"reloads,omitempty"`
+	ReloadError string `json:"reload_error,omitempty"`
+	// TryEndsS is when init drops the document on trial, since power-on; 0 if there is none.
+	TryEndsS Seconds `json:"try_ends_s,omitempty"`
 }
+
+// Reasons for which a machine only starts its network and lets its owner in.
+const (
+	IdleWrong     = "wrong"     // the configuration is wrong, and there is no earlier one
+	IdleInstaller = "installer" // the system installs Cairn on another disk
+)
 
 // Phase is one finished boot phase.
 type Phase struct {

@@ -40,6 +40,12 @@ func (s Status) judge() Verdict {
 		}
 		return s.UptimeS - at
 	}
+	switch c := s.Config; {
+	case c != nil && c.Idle == IdleWrong:
+		return Verdict{Problem: "the configuration is wrong, so this machine joins no cluster", Advice: "Correct what stands below, as `cairnctl help config` says."}
+	case c != nil && c.Idle == IdleInstaller:
+		return Verdict{Problem: "this system installs Cairn, and is no node", Advice: "See its console, or `cairnctl help install`."}
+	}
 	for _, p := range s.Processes {
 		if problem, advice := p.problem(); problem != "" {
 			return Verdict{Problem: problem, ForS: since(p.SinceS), Advice: advice}
@@ -56,6 +62,8 @@ func (s Status) judge() Verdict {
 		return Verdict{Problem: "a check fails: " + s.Health.Text, Advice: "See `cairnctl help troubleshooting`."}
 	case s.Config != nil && s.Config.Problem != "":
 		return Verdict{Problem: "the configuration is wrong, and an earlier one is in use", Advice: "Correct what stands below, and restart the machine."}
+	case s.Config != nil && s.Config.ReloadError != "":
+		return Verdict{Problem: "the last change of the configuration failed: " + s.Config.ReloadError, Advice: "Correct that, and run `cairnctl config apply`."}
 	}
 	for _, p := range s.Phases {
 		// The network keeps trying after its phase. What the other phases could not do stays undone.

@@ -246,6 +246,13 @@ func (s *Supervisor) notified(u *unit, msg notify.Message) {
 // ErrUnknown says that there is no service of that name.
 var ErrUnknown = errors.New("no such process")
 
+// SetEnv replaces Options.Env for the processes that start from now on.
+func (s *Supervisor) SetEnv(env []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opt.Env = env
+}
+
 // Start starts a stopped service, or one that waits for its next start.
 func (s *Supervisor) Start(name string) error { return s.request(name, reqStart) }
 

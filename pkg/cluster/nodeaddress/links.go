@@ -16,6 +16,8 @@ import (
 // link is a network interface with its addresses.
 type link struct {
 	name      string
+	alias     string // its name in the configuration, if that is another one
+	unused    bool   // only a configured address of it counts
 	up        bool
 	loopback  bool
 	addresses []address
@@ -55,6 +57,8 @@ func readLinks() ([]link, error) {
 	var links []link
 	for _, i := range interfaces {
 		l := link{name: i.Name, up: i.Flags&net.FlagUp != 0, loopback: i.Flags&net.FlagLoopback != 0}
+		alias, _ := os.ReadFile("/sys/class/net/" + i.Name + "/ifalias") // init sets it
+		l.alias = strings.TrimSpace(string(alias))
 		addrs, err := i.Addrs()
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", i.Name, err)

@@ -1,7 +1,8 @@
 // Package nodeaddress decides which of a machine's IP addresses its node uses in the cluster.
 //
 // Candidates lists the addresses that other machines can reach, the best first: those that the operator configured in
-// cairn.cluster.node_ip, then the one on the default route. Choose takes the first candidate of each family that the
+// cairn.cluster.node_ip, then those of cairn.cluster.node_interface, or else the one on the default route.
+// Choose takes the first candidate of each family that the
 // cluster's networks have. CheckKept tells a running component that its address is gone.
 package nodeaddress
 
@@ -38,8 +39,9 @@ func (e *missingError) Is(target error) bool { return target == ErrNone }
 // Candidates returns the machine's addresses that others can reach, the best first: the configured ones, at most one of
 // each family, in their order; then the one on the default route, the others of its interface, and the rest. It leaves
 // out addresses of the pod network, and deprecated or temporary ones when there is a better one of their family. It fails
-// with ErrNone when the machine has no such address or lacks a configured one.
-func Candidates(configured ...netip.Addr) ([]netip.Addr, error) {
+// with ErrNone when the machine has no such address or lacks a configured one. Unless iface is "", the addresses that are
+// not configured come from that interface only.
+func Candidates(iface string, configured ...netip.Addr) ([]netip.Addr, error) {
 	links, err := readLinks()
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
@@ -51,7 +53,20 @@ func Candidates(configured ...netip.Addr) ([]netip.Addr, error) {
 			first = a.Unmap()
 		}
 	}
-	return order(links, first, configured)
+	all, err := order(only(links, iface), first, configured)
+	if iface != "" && err != nil {
+		err = fmt.Errorf("cairn.cluster.node_interface is %s: %w", iface, err)
+	}
+	return all, err
+}
+
+// only marks all links but the one called iface as unused, unless iface is "".
+func only(links []link, iface string) []link {
+	for i := range links {
+		l := &links[i]
+		l.unused = iface != "" && l.name != iface && l.alias != iface || iface == "" && podLink(l.name)
+	}
+	return links
 }
 
 // Choose returns the node's addresses: for each of the cluster's networks the first of candidates that has its family. The
@@ -116,7 +131,7 @@ func reachable(links []link, first netip.Addr) []netip.Addr {
 	}
 	var candidates []candidate
 	for _, l := range links {
-		if !l.up || l.loopback || podLink(l.name) {
+		if !l.up || l.loopback || l.unused {
 			continue
 		}
 		for _, a := range l.addresses {

@@ -3,6 +3,7 @@ package nodeaddress
 import (
 	"errors"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -68,7 +69,7 @@ func TestOrder(t *testing.T) {
 			if tt.first != "" {
 				first = netip.MustParseAddr(tt.first)
 			}
-			got, err := order(tt.links, first, tt.configured)
+			got, err := order(only(tt.links, ""), first, tt.configured)
 			if d := cmp.Diff(tt.want, got, sameAddr); d != "" {
 				t.Errorf("choose (-want +got): %s", d)
 			}
@@ -93,7 +94,7 @@ func TestMissingErrorMayPass(t *testing.T) {
 
 // TestAddresses asks the kernel.
 func TestCandidates(t *testing.T) {
-	all, err := Candidates()
+	all, err := Candidates("")
 	if errors.Is(err, ErrNone) {
 		t.Skip("this machine has no address")
 	}
@@ -101,11 +102,11 @@ func TestCandidates(t *testing.T) {
 		t.Fatal(err)
 	}
 	last := all[len(all)-1]
-	got, err := Candidates(last)
+	got, err := Candidates("", last)
 	if err != nil || got[0] != last || len(got) != len(all) {
 		t.Errorf("Candidates(%v) = %v, %v; want it first, of %v", last, got, err, all)
 	}
-	if got, err := Candidates(netip.MustParseAddr("203.0.113.254")); !errors.Is(err, ErrNone) {
+	if got, err := Candidates("", netip.MustParseAddr("203.0.113.254")); !errors.Is(err, ErrNone) {
 		t.Errorf("Candidates of another's = %v, %v; want an error", got, err)
 	}
 }
@@ -187,6 +188,21 @@ func TestChoose(t *testing.T) {
 		}
 		if diff := cmp.Diff(tt.want, got, sameAddr); diff != "" {
 			t.Errorf("%s: Choose (-want +got):\n%s", tt.name, diff)
+		}
+	}
+}
+
+func TestOnly(t *testing.T) {
+	links := func() []link {
+		return []link{
+			{name: "eth0", up: true, addresses: []address{{Addr: netip.MustParseAddr("192.0.2.1")}}},
+			{name: "eth1", alias: "lan", up: true, addresses: []address{{Addr: netip.MustParseAddr("192.0.2.2")}}},
+			{name: "wg0", up: true, addresses: []address{{Addr: netip.MustParseAddr("192.0.2.3")}}},
+		}
+	}
+	for iface, want := range map[string][]netip.Addr{"eth1": addrs("192.0.2.2"), "lan": addrs("192.0.2.2"), "wg0": addrs("192.0.2.3"), "eth9": nil} {
+		if got, err := order(only(links(), iface), netip.MustParseAddr("192.0.2.1"), nil); !slices.Equal(got, want) {
+			t.Errorf("on %s: %v, %v; want %v", iface, got, err, want)
 		}
 	}
 }

@@ -29,7 +29,8 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	o := control.DefaultOptions(m.Node)
 	c := d.cfg.Cairn.Cluster
 	o.Settings, o.Joined = m.Settings, !m.Founded
-	o.NodeIPs, o.SANs, o.Life, o.ClockFloor = c.NodeIPs(), c.TLSSANs, c.Life(), d.floor
+	o.Interface, o.NodeIPs, o.SANs = c.NodeInterface, c.NodeIPs(), slices.Concat(c.TLSSANs, c.ExternalIP)
+	o.Life, o.ClockFloor = c.Life(), d.floor
 	o.Arguments = control.Arguments{APIServer: c.KubeAPIServerArgs, ControllerManager: c.KubeControllerManagerArgs, Scheduler: c.KubeSchedulerArgs}
 	o.Audit = c.Audit
 	o.PodSecurity = cmp.Or(c.PodSecurity, o.PodSecurity)
@@ -60,7 +61,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	batteries := &battery.Server{Cluster: c, Settings: m.Settings, Dir: o.DataDir, Log: d.log}
 	o.Extension, o.Controllers = batteries, append(o.Controllers, batteries.Controllers()...)
 	if c.VirtualIP != "" {
-		o.SANs = append(slices.Clone(o.SANs), c.VirtualIP)
+		o.SANs = append(o.SANs, c.VirtualIP)
 	}
 	o.Status = d.status
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})

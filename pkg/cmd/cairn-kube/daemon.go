@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 	"k8s.io/client-go/transport"
 
+	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
@@ -66,6 +67,7 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 			return err
 		}
 		o := containerd.DefaultOptions()
+		o.Console.Path = initctl.Path
 		if o.Registries, err = d.cfg.Cairn.Registries.WithFile(config.K3sRegistries); err != nil {
 			log.Error("the file is not used", "error", err) // pods whose images are here must start all the same
 			d.status(err.Error())
@@ -85,8 +87,7 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 		}
 		return dns.Run(ctx, log, o, d.readyWhile(ctx, o.Alive))
 	}
-	find := func() ([]netip.Addr, error) { return nodeaddress.Candidates(d.cfg.Cairn.Cluster.NodeIPs()...) }
-	if err := d.awaitNetwork(ctx, find, networksOf(name, m.Settings)); err != nil || ctx.Err() != nil {
+	if err := d.awaitNetwork(ctx, d.addresses, networksOf(name, m.Settings)); err != nil || ctx.Err() != nil {
 		return err
 	}
 	if err := exemptCluster(); err != nil { // now that the machine has an address
@@ -100,6 +101,12 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 		return err
 	}
 	return control.Run(ctx, log, o, d.readyWhile(ctx, func(ctx context.Context) error { return apiserverAlive(ctx, o) }))
+}
+
+// addresses returns those by which others reach this machine, the best first.
+func (d *daemon) addresses() ([]netip.Addr, error) {
+	c := d.cfg.Cairn.Cluster
+	return nodeaddress.Candidates(c.NodeInterface, c.NodeIPs()...)
 }
 
 // networksOf returns those of whose families the part needs an address of the machine.

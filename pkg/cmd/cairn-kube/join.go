@@ -67,7 +67,7 @@ func (d *daemon) joiner(ctx context.Context) (join.Joiner, error) {
 // a member already does not wait, for a cable that is pulled at boot.
 func (d *daemon) awaitAddresses(ctx context.Context) ([]netip.Addr, error) {
 	for said := ""; ; {
-		addresses, err := nodeaddress.Candidates(d.cfg.Cairn.Cluster.NodeIPs()...)
+		addresses, err := d.addresses()
 		if d.member && errors.Is(err, nodeaddress.ErrNone) {
 			return nil, nil
 		}
@@ -94,7 +94,7 @@ func (d *daemon) obtainNode(ctx context.Context, bootstrap tls.Certificate, serv
 		_, err := nodecert.Ensure(ctx, nodecert.Options{
 			Node: d.name, Dir: agentTLS, Server: "https://" + server,
 			Addresses: func() ([]netip.Addr, error) {
-				all, err := nodeaddress.Candidates(d.cfg.Cairn.Cluster.NodeIPs()...)
+				all, err := d.addresses()
 				if err != nil {
 					return nil, err
 				}

@@ -18,6 +18,7 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	o.Labels = labels(cfg)
 	o.Taints = taints(cfg)
 	o.NodeIPs = cfg.Cairn.Cluster.NodeIPs()
+	o.Interface, o.ExternalIPs = cfg.Cairn.Cluster.NodeInterface, cfg.Cairn.Cluster.ExternalIP
 	o.Settings = m.Settings
 	o.Server = cfg.Cairn.Server()
 	o.Servers = m.Servers

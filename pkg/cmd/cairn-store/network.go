@@ -60,7 +60,7 @@ func (f files) connect(c *cluster.Config, own config.Cluster) error {
 	n := &cluster.Network{
 		Listen:      ":" + peerPort,
 		Credentials: peer.Credentials{CA: pki.CertFile(f.tls, pki.StoreCA), Certificate: pair, Key: pair},
-		Own:         func() ([]string, error) { return advertised(own.NodeIPs()) },
+		Own:         func() ([]string, error) { return advertised(own.NodeInterface, own.NodeIPs()) },
 	}
 	for _, file := range []string{n.Credentials.CA, pair} {
 		// Without them the member would stay alone and begin a store of its own.
@@ -87,8 +87,8 @@ func (f files) connect(c *cluster.Config, own config.Cluster) error {
 
 // advertised returns the addresses by which other members reach this one: the configured ones, or else all. On a machine with
 // several networks, the default route may move to one from which the others cannot reach it. They try all addresses at once.
-func advertised(configured []netip.Addr) ([]string, error) {
-	all, err := nodeaddress.Candidates(configured...)
+func advertised(iface string, configured []netip.Addr) ([]string, error) {
+	all, err := nodeaddress.Candidates(iface, configured...)
 	if err != nil {
 		return nil, err
 	}

@@ -74,15 +74,15 @@ func TestAdvertised(t *testing.T) {
 	if !slices.Contains(ownHosts(), "127.0.0.1") {
 		t.Errorf("own addresses %v; want the loopback one among them", ownHosts())
 	}
-	got, err := advertised([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
+	got, err := advertised("", []netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if diff := cmp.Diff([]string{"127.0.0.1:2380"}, got); diff != "" || err != nil {
 		t.Errorf("the configured address: %v\n%s", err, diff)
 	}
-	all, err := nodeaddress.Candidates()
+	all, err := nodeaddress.Candidates("")
 	if err != nil {
 		t.Skip("this machine: ", err)
 	}
-	if got, err = advertised(nil); err != nil || len(got) != min(len(all), maxAddresses) {
+	if got, err = advertised("", nil); err != nil || len(got) != min(len(all), maxAddresses) {
 		t.Errorf("advertised %v, %v; want all of %v", got, err, all)
 	}
 	for _, address := range got {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/spf13/cobra"
@@ -34,9 +35,10 @@ func (p pid1) Restart(s string) error {
 	}
 	return p.tell("restart " + s)
 }
-func (p pid1) Reboot() error           { return p.tell("reboot") }
-func (p pid1) PowerOff() error         { return p.tell("poweroff") }
-func (p pid1) Announce(string, string) {}
+func (p pid1) Reboot() error              { return p.tell("reboot") }
+func (p pid1) PowerOff() error            { return p.tell("poweroff") }
+func (p pid1) Reload(time.Duration) error { return p.tell("reload") }
+func (p pid1) Announce(string, string)    {}
 
 func (p pid1) tell(s string) error {
 	p.told <- s
@@ -253,7 +255,7 @@ func TestHelp(t *testing.T) {
 
 // TestExamples parses every example: its command, flags and number of arguments exist.
 func TestExamples(t *testing.T) {
-	examples := regexp.MustCompile(`cairnctl( ('[^']*'|[^'|>&\s]+))+`)
+	examples := regexp.MustCompile(`cairnctl( ('[^']*'|[^'|<>&\s]+))+`)
 	words := regexp.MustCompile(`'[^']*'|\S+`)
 	for _, documented := range everyCommand() {
 		shown := documented.HasSubCommands()
@@ -303,15 +305,34 @@ func TestConfigCheck(t *testing.T) {
 		return path
 	}
 	good, bad, empty := write("good.yaml", "hostname: till-1\n"), write("bad.yaml", "hostname: till-1\nhostnane: x\n"), write("empty.yaml", "#cloud-config\n")
-	if out, errs, code := cairnctl(t, paths{}, "config", "check", good, empty); code != exitOK || !strings.Contains(out, good+": ok\n") {
+	if out, errs, code := cairnctl(t, paths{}, "config", "check", good, empty); code != exitOK || out != "ok\n" {
 		t.Errorf("check of good files: %d, %q, %q", code, out, errs)
 	}
 	useless := write("agent.yaml", "cairn: {server_url: 'https://a:6443', token: a-secret-of-the-tills-0421, cluster: {disable: [dns]}}")
-	if _, errs, code := cairnctl(t, paths{}, "config", "check", useless); code != exitOK || !strings.Contains(errs, "agent.yaml: warning: cairn.cluster.disable") {
+	if _, errs, code := cairnctl(t, paths{}, "config", "check", useless); code != exitOK || !strings.Contains(errs, "agent.yaml:1: cairn.cluster.disable: counts only") {
 		t.Errorf("check of a key without effect: %d, %q; want a warning", code, errs)
 	}
 	_, errs, code := cairnctl(t, paths{}, "config", "check", good, bad)
-	if code != exitFailed || !strings.Contains(errs, "bad.yaml:2: ") || !strings.Contains(errs, "1 of 2 files have problems") {
+	if code != exitFailed || !strings.Contains(errs, "bad.yaml:2: ") {
 		t.Errorf("check of a bad file: %d, %q; want file and line", code, errs)
+	}
+	half, k3os := write("half.yaml", "cairn: {server_url: 'https://a'}"), write("k3os.yaml", "k3os: {k3s_args: [agent], colour: blue}")
+	for _, tt := range []struct {
+		args []string
+		code int
+		want string
+	}{
+		{[]string{"check", write("short.yaml", "cairn: {token: a}")}, exitFailed, "want at least 16 characters"},
+		{[]string{"check", half}, exitFailed, "needs cairn.token"},
+		{[]string{"check", half, filepath.Join(dir, "short.yaml"), "--output", "json"}, exitOK, `"ok": true`},
+		{[]string{"check", k3os}, exitOK, "unless another source gives it"},
+		{[]string{"check"}, exitUsage, "name the files"},
+		{[]string{"migrate", k3os, useless}, exitOK, "cairn:\n  role: agent\n  server_url: https://a:6443\n"},
+		{[]string{"migrate", k3os}, exitFailed, "output:2: cairn.role: a machine of this role needs"},
+		{[]string{"migrate", bad}, exitFailed, "bad.yaml:2: "},
+	} {
+		if out, errs, code := cairnctl(t, paths{root: dir}, append([]string{"config"}, tt.args...)...); code != tt.code || !strings.Contains(out+errs, tt.want) {
+			t.Errorf("config %s: %d, %q, %q; want %d, %q", tt.args, code, out, errs, tt.code, tt.want)
+		}
 	}
 }

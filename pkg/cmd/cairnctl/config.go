@@ -1,50 +1,145 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
 func configCommand(n node) *cobra.Command {
-	return group("config", "Check cloud-configs, and show those that the machine ran with", "",
-		checkConfigCommand(), generationsCommand(n), showConfigCommand(n), diffConfigCommand(n))
+	return group("config", "Check, migrate and apply cloud-configs, and show those that the machine ran with", "",
+		checkConfigCommand(n), migrateConfigCommand(), applyConfigCommand(n), confirmConfigCommand(n),
+		generationsCommand(n), showConfigCommand(n), diffConfigCommand(n))
 }
 
-func checkConfigCommand() *cobra.Command {
+const checkLong = `Check a machine's configuration as its boot would. The command prints every problem as file:line: path: what is wrong.
+
+Several files are the sources of one machine, and later ones win. On a machine, give no file to check what its next boot
+will read. The command sends nothing anywhere, so you can run it on a workstation.`
+
+// checked is the result of "config check".
+type checked struct {
+	OK       bool     `json:"ok"`
+	Problems []string `json:"problems,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+func checkConfigCommand(n node) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "check [FILE...]", Short: "Check cloud-configs as a node would, on any machine", Long: checkLong,
+		Example: "  cairnctl config check config.yaml\n  cairnctl config check config.yaml config.d/*.yaml\n  cairnctl config check",
+	}
+	return show(cmd, func(_ context.Context, files []string) (c checked, err error) {
+		var all []config.Source
+		if len(files) > 0 {
+			all, err = readSources(files)
+		} else {
+			all, c.Warnings, err = n.sources()
+		}
+		if err != nil {
+			return c, err
+		}
+		for _, w := range config.Warnings(all) {
+			c.Warnings = append(c.Warnings, w.String())
+		}
+		_, _, err = config.Merge(all)
+		problems, ok := errors.AsType[config.Problems](err)
+		if !ok && err != nil {
+			return c, err
+		}
+		for _, p := range problems {
+			if p.Incomplete && len(files) > 0 {
+				c.Warnings = append(c.Warnings, p.String()+". The machine joins no cluster unless another source gives it")
+			} else {
+				c.Problems = append(c.Problems, p.String())
+			}
+		}
+		if c.OK = len(c.Problems) == 0; !c.OK {
+			return c, finding{errors.New("a machine would refuse this configuration")}
+		}
+		return c, nil
+	}, func(w io.Writer, c checked) error {
+		warn(cmd, c.Warnings)
+		if !c.OK {
+			return printLines(cmd.ErrOrStderr(), c.Problems)
+		}
+		_, err := fmt.Fprintln(w, "ok")
+		return err
+	})
+}
+
+// sources returns what the machine's next boot reads.
+func (n node) sources() ([]config.Source, []string, error) {
+	if _, err := os.Stat(filepath.Join(n.root, sources.Dir)); err != nil {
+		return nil, nil, usageError{errors.New("name the files to check, or run this as root on a Cairn machine")}
+	}
+	line, _ := cmdline.Read(filepath.Join(n.root, cmdline.Path)) // empty if it cannot be read
+	return sources.Find(n.root, line)
+}
+
+func readSources(files []string) ([]config.Source, error) {
+	var all []config.Source
+	for _, file := range files {
+		s, err := config.ReadSource(file)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+const migrateLong = `Print the Cairn document for the cloud-config of a k3OS machine. Arguments and variables of k3s, its config.yaml and
+connman's settings become Cairn's keys. Warnings name what is left out. Comments are not kept.
+
+Several files are the sources of one machine, and later ones win.`
+
+func migrateConfigCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "check FILE...",
-		Short: "Check cloud-configs as a node would, on any machine",
-		Long: "Check cloud-configs as a node would. It prints every problem as file:line: path: what is wrong.\n" +
-			"It sends nothing anywhere, so you can run it on a workstation.",
-		Example: "  cairnctl config check config.yaml\n  cairnctl config check config.d/*.yaml",
+		Use: "migrate FILE...", Short: "Print the Cairn document for one of k3OS", Long: migrateLong,
+		Example: "  cairnctl config migrate k3os.yaml > config.yaml",
 		Args:    usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, files []string) error {
-			bad := 0
-			for _, file := range files {
-				switch c, err := config.Load(file); {
-				case errors.Is(err, config.ErrNoConfig):
-					fmt.Fprintf(cmd.OutOrStdout(), "%s: ok, but it is empty\n", file)
-				case err != nil:
-					bad++
-					fmt.Fprintln(cmd.ErrOrStderr(), err)
-				default:
-					for _, warning := range config.Warnings(c, cmdline.Line{}) {
-						fmt.Fprintf(cmd.ErrOrStderr(), "%s: warning: %s\n", file, warning)
-					}
-					fmt.Fprintf(cmd.OutOrStdout(), "%s: ok\n", file)
-				}
+			all, err := readSources(files)
+			if err != nil {
+				return err
 			}
-			if bad > 0 {
-				return fmt.Errorf("%d of %d files have problems", bad, len(files))
+			warn(cmd, config.Warnings(all))
+			c, _, err := config.Merge(all)
+			if problems, _ := errors.AsType[config.Problems](err); err != nil {
+				if len(problems) == 0 || slices.ContainsFunc(problems, func(p config.Problem) bool { return !p.Incomplete }) {
+					return err
+				}
+				c = config.Salvage(all)
+			}
+			text, err := c.Marshal()
+			if err != nil {
+				return err
+			}
+			if _, err := cmd.OutOrStdout().Write(text); err != nil {
+				return err
+			}
+			if _, _, err := config.Merge([]config.Source{{Name: "output", Data: text}}); err != nil {
+				return fmt.Errorf("the document is written, but Cairn asks more of its own than of k3OS's; correct this in it:\n%w", err)
 			}
 			return nil
 		},
+	}
+}
+
+func warn[S ~[]T, T any](cmd *cobra.Command, warnings S) {
+	for _, w := range warnings {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 	}
 }
 

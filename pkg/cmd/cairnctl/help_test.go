@@ -69,7 +69,7 @@ func TestHelpTopic(t *testing.T) {
 var (
 	link      = regexp.MustCompile(`\]\(([^)]+)\)`)
 	yamlBlock = regexp.MustCompile("(?ms)^ *```yaml\n(.*?)^ *```")
-	command   = regexp.MustCompile("cairnctl ([^`\n#|>\\\\]+)")
+	command   = regexp.MustCompile("cairnctl ([^`\n#|<>\\\\]+)")
 )
 
 // TestManual holds the manual and the README against the programs: links lead to pages, examples of configuration are
@@ -109,7 +109,6 @@ func TestManual(t *testing.T) {
 			checkCommand(t, p.name, pages, strings.Fields(m[1]))
 		}
 	}
-	delete(set, "Cairn.K3sArgs") // other keys stand for it
 	for key, there := range set {
 		if !there {
 			t.Errorf("keys.md has no example of config.%s", key)

@@ -75,7 +75,7 @@ func newRoot(p paths) *cobra.Command {
 		{"steer", "Control the node:", []*cobra.Command{
 			processCommand(n, "restart"), processCommand(n, "stop"), processCommand(n, "start"),
 			shutdownCommand(n, "reboot", "Restart the machine in order"),
-			shutdownCommand(n, "poweroff", "Shut the machine down in order and switch it off"), resetCommand(n),
+			shutdownCommand(n, "poweroff", "Shut the machine down in order and switch it off"), resetCommand(n), installCommand(n),
 		}},
 		{"upgrade", "Releases:", []*cobra.Command{upgradeCommand(n), rollbackCommand(n), firmwareCommand(p.root), releaseCommand(p.root)}},
 		{"cluster", "The cluster:", []*cobra.Command{clusterCommand(n), tokenCommand(n), kubeconfigCommand(n), certificateCommand(n)}},

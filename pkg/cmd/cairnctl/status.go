@@ -75,7 +75,7 @@ func printStatus(w io.Writer, st status.Status) error {
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))
 	if st.Config != nil {
-		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config))
+		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}
 	fmt.Fprintf(t, "Addresses\t%s\n", addressText(st.Addresses))
 	if st.Clock != nil {
@@ -83,6 +83,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	}
 	if st.Config != nil && st.Config.Problem != "" {
 		fmt.Fprintf(t, "\nWRONG CONFIGURATION\n%s\n", st.Config.Problem)
+	}
+	if st.Config != nil && len(st.Config.Warnings) > 0 {
+		fmt.Fprintf(t, "\nWARNINGS OF THE CONFIGURATION\n%s\n", strings.Join(st.Config.Warnings, "\n"))
 	}
 	fmt.Fprintf(t, "\nPROCESS\tSTATE\tPID\tREADY AT\tRESTARTS\tMEMORY\tLAST EXIT\n")
 	for _, p := range st.Processes {
@@ -160,7 +163,13 @@ func healthText(h status.Health) string {
 	return text
 }
 
-func configText(c status.Config) string {
+func configText(c status.Config, uptime status.Seconds) string {
+	if c.TryEndsS > 0 {
+		return fmt.Sprintf("ON TRIAL for %s more; `cairnctl config confirm` keeps it", (c.TryEndsS - uptime).Rough())
+	}
+	if c.Idle != "" {
+		return "only name, network, keys and password are in use"
+	}
 	if c.Generation == 0 {
 		return "could not be kept for later boots: see the console"
 	}

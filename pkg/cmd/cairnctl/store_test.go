@@ -156,10 +156,11 @@ func newStoreNode(t *testing.T) *storeNode {
 	return s
 }
 
-func (s *storeNode) Restart(string) error    { return nil }
-func (s *storeNode) Reboot() error           { return nil }
-func (s *storeNode) PowerOff() error         { return nil }
-func (s *storeNode) Announce(string, string) {}
+func (s *storeNode) Restart(string) error       { return nil }
+func (s *storeNode) Reboot() error              { return nil }
+func (s *storeNode) PowerOff() error            { return nil }
+func (s *storeNode) Reload(time.Duration) error { return nil }
+func (s *storeNode) Announce(string, string)    {}
 
 func TestStoreStatus(t *testing.T) {
 	s := newStoreNode(t)

@@ -37,6 +37,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	flags.SetOutput(stderr)
 	path := flags.String("config", "/run/cairn/config.yaml", "the effective cloud-config `file`")
 	keepTime := flags.Bool("clock", true, "keep the machine's clock by NTP (off in container mode)")
+	idle := flags.Bool("idle", false, "the machine is no node: neither watch its health nor upgrade it")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -52,7 +53,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	}
 	kubelet := "/run/cairn/node/kubelet-client.kubeconfig"
 	role := membership.RoleOf(membership.Path, membership.Role(cfg.EffectiveRole()))
-	if role == membership.Witness {
+	if role == membership.Witness || *idle {
 		kubelet = "" // it is no node of Kubernetes
 	}
 	host, err := os.Hostname() // init has set it, from the configuration or the machine's own
@@ -62,6 +63,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	m, err := machine.New(machine.Options{
 		Node: host, Kubeconfig: kubelet, Membership: membership.Path, Socket: machineapi.Path, InitSocket: initctl.Path,
 		LogDir: logfile.Dir, Token: cfg.Cairn.Token, NTPServers: cfg.Cairn.NTPServers, KeepTime: *keepTime, TimeStamp: clockfile.Path,
+		SSHKeys: cfg.SSHAuthorizedKeys, Idle: *idle,
 		Upgrades: machine.Upgrades{
 			Upgrade: cfg.Cairn.Upgrade, Health: cfg.Cairn.Health, Server: role == membership.Server,
 			Store: role == membership.Witness || role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own,

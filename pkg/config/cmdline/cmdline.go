@@ -111,7 +111,7 @@ func (l Line) Bool(key string) bool {
 var reserved = []string{"slot", "bootpart", "roothash", "rootblocks", "debug", "emergency"}
 
 // topLevel are the keys of a cloud-config document that neither the kernel nor other programs use.
-var topLevel = []string{"hostname", "ssh_authorized_keys", "run_cmd"}
+var topLevel = []string{"hostname", "ssh_authorized_keys", "init_cmd", "boot_cmd", "run_cmd"}
 
 // Config returns the parameters that are configuration: topLevel, "cairn.x.y" and k3OS's "k3os.x.y". Their keys are
 // paths in the cloud-config document.

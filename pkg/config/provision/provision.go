@@ -5,6 +5,7 @@ package provision
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -153,7 +154,13 @@ func makeParents(dir string, perm fs.FileMode) error {
 	return atomicfile.SyncDir(above)
 }
 
-// SSHKeys replaces the keys that may log in as root. Without keys it removes the file.
+// KeptKeys returns the file below root that keeps the keys which were last fetched from url.
+func KeptKeys(root, url string) string {
+	return filepath.Join(root, fmt.Sprintf("var/lib/cairn/ssh/keys-%x", sha256.Sum256([]byte(url))))
+}
+
+// SSHKeys replaces the keys that may log in as root. For a link it takes the KeptKeys, if there are any yet. Without entries
+// it removes the file.
 func SSHKeys(root string, keys []string) error {
 	dir := filepath.Join(root, "root/.ssh")
 	path := filepath.Join(dir, "authorized_keys")
@@ -171,7 +178,12 @@ func SSHKeys(root string, keys []string) error {
 	}
 	var text strings.Builder
 	for _, k := range keys {
-		text.WriteString(strings.TrimSpace(k) + "\n")
+		if url := config.KeyURL(k); url != "" {
+			kept, _ := os.ReadFile(KeptKeys(root, url)) // cairnd fetches what is missing
+			text.Write(kept)
+		} else {
+			text.WriteString(strings.TrimSpace(k) + "\n")
+		}
 	}
 	// The SSH server ignores the file if others can write it.
 	err := atomicfile.WriteOptions(path, []byte(text.String()), atomicfile.Options{Perm: 0o600, Chown: os.Getuid() == 0})
@@ -179,6 +191,17 @@ func SSHKeys(root string, keys []string) error {
 		return fmt.Errorf("ssh_authorized_keys: %w", err)
 	}
 	return nil
+}
+
+// Password gives the accounts of user ID 0 a hash of crypt(5) in root's /etc/shadow.
+func Password(root, hash string) error {
+	path := filepath.Join(root, "etc/shadow")
+	old, err := os.ReadFile(path)
+	if err != nil {
+		return fmt.Errorf("cairn.password: %w", err)
+	}
+	text := strings.NewReplacer("root:*:", "root:"+hash+":", "rancher:*:", "rancher:"+hash+":").Replace(string(old))
+	return atomicfile.Write(path, []byte(text), 0o600)
 }
 
 // Environment sets variables in root's /etc/environment, quoted for a shell, and keeps the other variables.
@@ -238,15 +261,18 @@ func quote(value string) string {
 	return `"` + strings.NewReplacer(`\`, `\\`, `"`, `\"`, `$`, `\$`, "`", "\\`").Replace(value) + `"`
 }
 
+// sudo is for k3OS's commands. They run as root anyway, and a machine has no such program.
+const sudo = `sudo() { env "$@"; }; `
+
 // RunCommands runs each command with sh -c, and stops at the first that fails. The error names the command by its
-// place in run_cmd, because the command may contain secrets.
-func RunCommands(ctx context.Context, run func(ctx context.Context, argv []string) error, commands []string) error {
+// place in the list key, because the command may contain secrets.
+func RunCommands(ctx context.Context, run func(ctx context.Context, argv ...string) error, key string, commands []string) error {
 	for i, c := range commands {
 		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("run_cmd[%d]: %w", i, err)
+			return fmt.Errorf("%s[%d]: %w", key, i, err)
 		}
-		if err := run(ctx, []string{"/bin/sh", "-c", c}); err != nil {
-			return fmt.Errorf("run_cmd[%d]: %w", i, err)
+		if err := run(ctx, "/bin/sh", "-c", sudo+c); err != nil {
+			return fmt.Errorf("%s[%d]: %w", key, i, err)
 		}
 	}
 	return nil

@@ -198,12 +198,12 @@ func TestTimeZone(t *testing.T) {
 
 func TestRunCommands(t *testing.T) {
 	dir := t.TempDir()
-	run := func(ctx context.Context, argv []string) error {
+	run := func(ctx context.Context, argv ...string) error {
 		cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 		cmd.Dir = dir
 		return cmd.Run()
 	}
-	err := RunCommands(t.Context(), run, []string{"echo a >> log", "echo b >> log; exit 3", "echo c >> log"})
+	err := RunCommands(t.Context(), run, "run_cmd", []string{"echo a >> log", "echo b >> log; exit 3", "echo c >> log"})
 	if want := "run_cmd[1]: exit status 3"; err == nil || err.Error() != want {
 		t.Errorf("error = %v; want %s", err, want)
 	}
@@ -212,7 +212,7 @@ func TestRunCommands(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := RunCommands(ctx, run, []string{"echo d >> log"}); !errors.Is(err, context.Canceled) || strings.Contains(read(t, dir, "log"), "d") {
+	if err := RunCommands(ctx, run, "run_cmd", []string{"echo d >> log"}); !errors.Is(err, context.Canceled) || strings.Contains(read(t, dir, "log"), "d") {
 		t.Errorf("cancelled: %v", err)
 	}
 }

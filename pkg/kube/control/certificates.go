@@ -114,7 +114,7 @@ func (c *certificateFiles) renew(ctx context.Context, expiry *expiry) error {
 			return nil
 		}
 		// Without an address, for a pulled cable, the certificates stay valid for the ones of before.
-		if found, err := nodeaddress.Candidates(o.NodeIPs...); err == nil && !o.listen.IsValid() {
+		if found, err := nodeaddress.Candidates(o.Interface, o.NodeIPs...); err == nil && !o.listen.IsValid() {
 			if err := nodeaddress.CheckKept(primary, found); err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ func (c *certificateFiles) renew(ctx context.Context, expiry *expiry) error {
 // ownAddresses returns the machine's addresses. The first is the one to advertise: of the family of the first Service
 // network, and one that the configuration names if it names any.
 func ownAddresses(o Options) ([]netip.Addr, error) {
-	all, err := nodeaddress.Candidates(o.NodeIPs...)
+	all, err := nodeaddress.Candidates(o.Interface, o.NodeIPs...)
 	switch {
 	case err != nil && o.listen.IsValid():
 		all = slices.Clone(o.NodeIPs)

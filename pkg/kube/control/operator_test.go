@@ -95,7 +95,7 @@ func TestExpiryWarns(t *testing.T) {
 }
 
 func TestOwnAddresses(t *testing.T) {
-	found, err := nodeaddress.Candidates()
+	found, err := nodeaddress.Candidates("")
 	if err != nil {
 		t.Skipf("this machine has no address: %v", err)
 	}

@@ -29,6 +29,7 @@ type Options struct {
 	Joined   bool                // another server founded the cluster, and gave this one its authorities and keys
 	Identity string              // of the machine, see join.Identity; empty: the cluster gets no record of it
 
+	Interface  string        // whose addresses to use where NodeIPs has none; "": any
 	NodeIPs    []netip.Addr  // the machine's addresses to use, at most one per family; empty: the one of the default route
 	SANs       []string      // further names and addresses of the apiserver
 	Life       time.Duration // of leaf certificates; 0: see pki.Options

@@ -144,7 +144,7 @@ func (n *node) certificateOptions() nodecert.Options {
 	return nodecert.Options{
 		Node: n.Name, Dir: n.TLSDir, Server: "https://" + balancerAddress,
 		Addresses: func() ([]netip.Addr, error) {
-			all, err := nodeaddress.Candidates(n.NodeIPs...)
+			all, err := nodeaddress.Candidates(n.Interface, n.NodeIPs...)
 			if err != nil {
 				return nil, err
 			}

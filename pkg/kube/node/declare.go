@@ -31,12 +31,26 @@ const (
 
 // declare writes the labels and taints of the configuration into an annotation of the own Node. The control plane applies them.
 func (n *node) declare(ctx context.Context) error {
-	text, err := declared.Declaration{Labels: n.Labels, Taints: n.Taints}.Text()
+	text, err := declared.Declaration{Labels: n.Labels, Taints: n.Taints, Addresses: n.statusAddresses()}.Text()
 	if err != nil {
 		return err
 	}
 	d := declarer{client: n.client, name: n.Name, text: text, log: n.log}
 	return d.run(ctx)
+}
+
+// statusAddresses returns the addresses of a Node that has external ones, and none for other Nodes.
+func (n *node) statusAddresses() (all []corev1.NodeAddress) {
+	if len(n.ExternalIPs) == 0 {
+		return nil
+	}
+	for _, a := range n.addresses {
+		all = append(all, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
+	}
+	for _, a := range n.ExternalIPs {
+		all = append(all, corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: a})
+	}
+	return append(all, corev1.NodeAddress{Type: corev1.NodeHostName, Address: n.Name})
 }
 
 // declarer keeps one annotation of one Node. It needs only a kubelet's rights.

@@ -110,6 +110,9 @@ func (n *node) kubeletServer(h host) (*options.KubeletServer, error) {
 	s.KubeConfig = n.Kubeconfig()
 	s.HostnameOverride = n.Name
 	s.NodeIP = nodeIP(n.addresses)
+	if len(n.ExternalIPs) > 0 {
+		s.CloudProvider = "external" // see declared.Declaration
+	}
 	s.NodeLabels = n.registrationLabels()
 	s.RegisterWithTaints = n.Taints
 	s.RootDirectory = n.KubeletDir
@@ -182,14 +185,19 @@ func (n *node) applyKubeletArgs(s *options.KubeletServer) error {
 	if len(n.KubeletArgs) == 0 {
 		return nil
 	}
+	if err := kubeletFlags(s).Parse(arguments(n.KubeletArgs)); err != nil {
+		return fmt.Errorf("cairn.cluster.kubelet_args: %w", err)
+	}
+	return nil
+}
+
+// kubeletFlags returns the flags that change s.
+func kubeletFlags(s *options.KubeletServer) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("kubelet", pflag.ContinueOnError)
 	s.KubeletFlags.AddFlags(fs)
 	options.AddKubeletConfigFlags(fs, &s.KubeletConfiguration)
 	addShutdownFlag(fs, &s.KubeletConfiguration)
-	if err := fs.Parse(arguments(n.KubeletArgs)); err != nil {
-		return fmt.Errorf("cairn.cluster.kubelet_args: %w", err)
-	}
-	return nil
+	return fs
 }
 
 // arguments turns name=value into --name=value.

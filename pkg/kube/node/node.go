@@ -47,6 +47,9 @@ type Options struct {
 	NodeIPs  []netip.Addr      // the addresses to use, one per family; empty: those of the default routes
 	Settings membership.Settings
 
+	Interface   string   // whose addresses to use where NodeIPs has none; "": any
+	ExternalIPs []string // for the Node's status
+
 	Server  string   // host:port by which the machine joined; empty on the first server
 	Servers []string // host:port of the apiservers known when it joined
 
@@ -101,7 +104,7 @@ func (o Options) prepare() error {
 // Run runs the node until ctx ends. Pods keep running. It calls ready once pods can start: the kubelet is healthy, and has told the
 // cluster that the node is Ready. Run returns an error if a part ends by itself.
 func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) error {
-	addresses, err := nodeaddress.Candidates(o.NodeIPs...)
+	addresses, err := nodeaddress.Candidates(o.Interface, o.NodeIPs...)
 	if err != nil {
 		return err
 	}
@@ -275,7 +278,7 @@ func (n *node) keepAddress(ctx context.Context) error {
 			return nil
 		case <-tick.C:
 		}
-		now, err := nodeaddress.Candidates(n.NodeIPs...)
+		now, err := nodeaddress.Candidates(n.Interface, n.NodeIPs...)
 		if err != nil {
 			continue // for a pulled cable
 		}

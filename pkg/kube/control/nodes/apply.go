@@ -24,6 +24,8 @@ const (
 	sealLabel = "cairn." + corev1.LabelNamespaceNodeRestriction + "/owned"
 
 	controlPlaneLabel = "node-role.kubernetes.io/control-plane"
+	// awaitsCloud is the taint of a new Node whose kubelet leaves its addresses to others.
+	awaitsCloud = "node.cloudprovider.kubernetes.io/uninitialized"
 )
 
 // want is what a Node should have.
@@ -46,7 +48,7 @@ func restricted(key string) bool {
 
 // withoutRestricted returns d without the labels that agents may not declare, and the names of these.
 func withoutRestricted(d declared.Declaration) (allowed declared.Declaration, refused []string) {
-	allowed = declared.Declaration{Labels: map[string]string{}, Taints: d.Taints}
+	allowed = declared.Declaration{Labels: map[string]string{}, Taints: d.Taints, Addresses: d.Addresses}
 	for _, key := range slices.Sorted(maps.Keys(d.Labels)) {
 		if restricted(key) {
 			refused = append(refused, key)
@@ -133,6 +135,9 @@ func (w want) apply(node *corev1.Node, labels, notes map[string]any) []corev1.Ta
 	has := owned{labels: slices.Sorted(maps.Keys(wanted))}
 	var taints []corev1.Taint
 	taints, has.taints = wantTaints(node.Spec.Taints, w.declared.Taints, had.taints, first)
+	if len(w.declared.Addresses) > 0 {
+		taints = slices.DeleteFunc(taints, func(t corev1.Taint) bool { return t.Key == awaitsCloud })
+	}
 	if node.Labels[sealLabel] != has.seal() {
 		labels[sealLabel] = has.seal()
 	}

@@ -212,7 +212,8 @@ func differs(a, b *corev1.Node) bool {
 		return [3]string{n.Annotations[declared.Annotation], n.Annotations[ownedLabels], n.Annotations[ownedTaints]}
 	}
 	return a.UID != b.UID || a.DeletionTimestamp.IsZero() != b.DeletionTimestamp.IsZero() || notes(a) != notes(b) ||
-		!maps.Equal(a.Labels, b.Labels) || !slices.Equal(a.Finalizers, b.Finalizers) || !sameTaints(a.Spec.Taints, b.Spec.Taints)
+		!maps.Equal(a.Labels, b.Labels) || !slices.Equal(a.Finalizers, b.Finalizers) || !sameTaints(a.Spec.Taints, b.Spec.Taints) ||
+		!slices.Equal(a.Status.Addresses, b.Status.Addresses)
 }
 
 // slim drops what the cache does not need, above all the names of images.
@@ -222,7 +223,7 @@ func slim(o any) (any, error) {
 		return o, nil
 	}
 	s := &corev1.Node{ObjectMeta: n.ObjectMeta, Spec: corev1.NodeSpec{Taints: n.Spec.Taints}}
-	s.ManagedFields = nil
+	s.ManagedFields, s.Status.Addresses = nil, n.Status.Addresses
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
 			s.Status.Conditions = []corev1.NodeCondition{{Type: c.Type, Status: c.Status}}

@@ -53,6 +53,13 @@ func (c *Controller) apply(ctx context.Context, node *corev1.Node) error {
 				"are left out: "+strings.Join(refused, ", ")+". Set them with kubectl label")
 		}
 	}
+	if d := w.declared; d != nil && len(d.Addresses) > 0 && !slices.Equal(d.Addresses, node.Status.Addresses) {
+		patch, err := json.Marshal(map[string]any{"status": map[string]any{"addresses": d.Addresses}})
+		if err != nil {
+			return err
+		}
+		return c.patch(ctx, node, patch, "status") // the change brings the Node here again
+	}
 	patch, err := nodePatch(node, w)
 	if err != nil || patch == nil {
 		return err
@@ -66,10 +73,10 @@ func (c *Controller) apply(ctx context.Context, node *corev1.Node) error {
 
 func oneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
 
-func (c *Controller) patch(ctx context.Context, node *corev1.Node, patch []byte) error {
+func (c *Controller) patch(ctx context.Context, node *corev1.Node, patch []byte, subresource ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	_, err := c.o.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{})
+	_, err := c.o.Client.CoreV1().Nodes().Patch(ctx, node.Name, types.MergePatchType, patch, metav1.PatchOptions{}, subresource...)
 	if apierrors.IsNotFound(err) {
 		return nil
 	}

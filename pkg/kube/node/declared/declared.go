@@ -30,13 +30,17 @@ const (
 type Declaration struct {
 	Labels map[string]string
 	Taints []corev1.Taint // key, value and effect; the time is not declared
+	// Addresses, unless there are none, are all addresses of the Node's status. A kubelet reports only internal ones; with
+	// --cloud-provider=external it leaves the status to the control plane.
+	Addresses []corev1.NodeAddress
 }
 
 // The names in the annotation.
 type (
 	wire struct {
-		Labels map[string]string `json:"labels"`
-		Taints []wireTaint       `json:"taints"`
+		Labels    map[string]string    `json:"labels"`
+		Taints    []wireTaint          `json:"taints"`
+		Addresses []corev1.NodeAddress `json:"addresses,omitempty"`
 	}
 	wireTaint struct {
 		Key    string `json:"key"`
@@ -47,7 +51,7 @@ type (
 
 // Text returns the annotation's value. It does not depend on the order of the taints.
 func (d Declaration) Text() (string, error) {
-	w := wire{Labels: map[string]string{}, Taints: []wireTaint{}}
+	w := wire{Labels: map[string]string{}, Taints: []wireTaint{}, Addresses: d.Addresses}
 	maps.Copy(w.Labels, d.Labels)
 	for _, t := range d.Taints {
 		w.Taints = append(w.Taints, wireTaint{t.Key, t.Value, string(t.Effect)})
@@ -76,7 +80,7 @@ func Parse(text string) (Declaration, error) {
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return Declaration{}, errors.New("read declaration: text after its end")
 	}
-	out := Declaration{Labels: w.Labels}
+	out := Declaration{Labels: w.Labels, Addresses: w.Addresses}
 	for _, t := range w.Taints {
 		out.Taints = append(out.Taints, corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)})
 	}

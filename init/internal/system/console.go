@@ -1,0 +1,68 @@
+package system
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/cairn-os/cairn/pkg/boot/supervise"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/provision"
+)
+
+// setPassword gives root the password. Only the console asks for it.
+func setPassword(ctx context.Context, c commands, password string) error {
+	if password == "" {
+		return nil
+	}
+	if !strings.HasPrefix(password, "$") {
+		var hash lastOutput
+		c.env = append(slices.Clone(c.env), "PASSWORD="+password) // every process could read an argument
+		if err := c.stream(ctx, &hash, "/bin/sh", "-c", `printf '%s\n' "$PASSWORD" | mkpasswd -m sha512 -P 0`); err != nil {
+			return fmt.Errorf("cairn.password: mkpasswd: %w", err)
+		}
+		password = hash.text()
+	}
+	return provision.Password("/", password)
+}
+
+// terminals returns the terminals on which the kernel prints: tty1 for the screen, ttyS0 for a serial port.
+func terminals() []string {
+	active, _ := os.ReadFile("/sys/class/tty/console/active") // none without it
+	return strings.Fields(strings.ReplaceAll(string(active), "tty0", "tty1"))
+}
+
+// consoleServices returns the processes that talk to a person at the machine: the installer, or a login if there is a password.
+func consoleServices(terminals []string, password bool, install config.Install) (table []supervise.Service) {
+	installer := func(name, redirection string, args ...string) supervise.Service {
+		if install.Device != "" && install.Device != config.Ask {
+			args = append(args, install.Device)
+		}
+		if install.Erase {
+			args = append(args, "--erase")
+		}
+		if install.ConfigURL != "" {
+			args = append(args, "--config", install.ConfigURL)
+		}
+		// It starts again after a wrong answer or a failed download.
+		argv := append([]string{"/bin/sh", "-c", `exec cairnctl install "$@" ` + redirection, "sh"}, args...)
+		return supervise.Service{Name: name, Argv: argv, After: []string{"cairnd"}, Oneshot: true, ReadyTimeout: forever}
+	}
+	if install.Silent {
+		then := map[bool]string{false: "reboot", true: "poweroff"}[install.PowerOff]
+		table = append(table, installer("install", ">/dev/kmsg 2>&1", "--yes", "--once", "--then", then))
+	}
+	for _, tty := range terminals {
+		switch {
+		case install.Wanted() && !install.Silent:
+			table = append(table, installer("install-"+tty, "<>/dev/"+tty+" >&0 2>&0", "--then", "poweroff"))
+		case password:
+			// The loop keeps a logout from counting as a crash.
+			argv := []string{"/bin/sh", "-c", "while :; do getty -L 0 " + tty + " linux; sleep 1; done"}
+			table = append(table, supervise.Service{Name: "login-" + tty, Argv: argv, OOMScore: -900})
+		}
+	}
+	return table
+}

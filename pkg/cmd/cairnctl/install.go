@@ -1,0 +1,185 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/boot/install"
+	"github.com/cairn-os/cairn/pkg/config"
+)
+
+const installLong = `Put the Cairn that runs from a stick on a disk of this machine. The command says what it will erase, and asks.
+
+A disk that holds Cairn gets this system, and keeps its data and its configuration. Any other disk is erased, and gets the
+stick's seed. Without DISK the command lists the disks and asks; with --yes it takes the machine's only other disk.`
+
+// installer is one run of "cairnctl install".
+type installer struct {
+	cmd              *cobra.Command
+	system           *install.System
+	yes, erase, once bool
+	config, then     string
+}
+
+func installCommand(n node) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "install [DISK]", Short: "Put this system on a disk of the machine", Long: installLong,
+		Example: "  cairnctl install\n  cairnctl install /dev/sda --config https://example.com/till-07.yaml --yes --then reboot",
+		Args:    usage(cobra.MaximumNArgs(1)),
+	}
+	i := &installer{cmd: cmd}
+	cmd.Flags().BoolVar(&i.yes, "yes", false, "don't ask")
+	cmd.Flags().BoolVar(&i.erase, "erase", false, "also erase a disk that holds Cairn or k3OS, with its data")
+	cmd.Flags().BoolVar(&i.once, "once", false, "do nothing if this stick has installed itself on the disk before")
+	cmd.Flags().StringVar(&i.config, "config", "", "the installed machine's configuration: a file, a URL, or github:NAME for only that account's keys")
+	cmd.Flags().StringVar(&i.then, "then", "", "reboot or poweroff, when the installation is complete")
+	choices(cmd, "then", "reboot", "poweroff")
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+		if !slices.Contains([]string{"", "reboot", "poweroff"}, i.then) {
+			return usageError{fmt.Errorf("--then is reboot or poweroff, not %q", i.then)}
+		}
+		if i.system, err = install.Running(); err != nil {
+			return err
+		}
+		d, err := i.choose(args)
+		if err != nil {
+			return err
+		}
+		if i.once && i.system.Installed(d) {
+			i.say("Cairn is installed on %s already. Take the stick out, and start the machine again.", d.Path())
+			return nil
+		}
+		if err := i.run(d); err != nil || i.then == "" {
+			return err
+		}
+		return n.do(cmd.Context(), initctl.Request{Verb: initctl.Verb(i.then)})
+	}
+	return cmd
+}
+
+func (i *installer) say(format string, args ...any) {
+	fmt.Fprintf(i.cmd.ErrOrStderr(), format+"\n", args...)
+}
+
+// choose returns the disk that args or the user name.
+func (i *installer) choose(args []string) (install.Disk, error) {
+	disks, err := i.system.Disks()
+	switch {
+	case err != nil:
+		return install.Disk{}, err
+	case len(disks) == 0:
+		return install.Disk{}, errors.New("this machine has no other disk than the one that it runs from")
+	case len(args) == 0 && len(disks) == 1:
+		return disks[0], nil
+	}
+	var list []string
+	for _, d := range disks {
+		list = append(list, d.String())
+	}
+	others := "the disks, besides the one that this system runs from, are:\n  " + strings.Join(list, "\n  ")
+	if len(args) == 0 {
+		if i.yes {
+			return install.Disk{}, errors.New("name the disk to install on; " + others)
+		}
+		answer, err := ask(i.cmd, "Cairn can be installed on a disk; "+others+"\nWhich one? ")
+		if err != nil {
+			return install.Disk{}, err
+		}
+		args = []string{answer}
+	}
+	path := args[0]
+	if target, err := filepath.EvalSymlinks(path); err == nil {
+		path = target
+	}
+	if at := slices.IndexFunc(disks, func(d install.Disk) bool { return d.Path() == path || d.Name == path }); at >= 0 {
+		return disks[at], nil
+	}
+	return install.Disk{}, fmt.Errorf("%q is no disk to install on; %s", args[0], others)
+}
+
+func (i *installer) run(d install.Disk) (err error) {
+	if err := i.system.Fits(d); err != nil {
+		return err
+	}
+	keeps := d.Holds == install.Cairn && !i.erase
+	if d.Holds == install.K3OS && i.yes && !i.erase {
+		return fmt.Errorf("%s holds k3OS, whose volumes and cluster Cairn cannot take over; save them, then give --erase or cairn.install.erase", d.Path())
+	}
+	if i.config == "" && !i.yes && !keeps && !i.system.HasSeed() {
+		if i.config, err = ask(i.cmd, "This stick has no configuration. Give github:NAME, gitlab:NAME, or the URL of a config.yaml: "); err != nil {
+			return err
+		}
+		if i.config == "" {
+			i.say("Without a configuration nobody can log in to the installed machine.")
+		}
+	}
+	o := install.Options{Erase: i.erase, Progress: func(line string) { i.say("install: %s", line) }}
+	if i.config != "" {
+		if o.Config, err = i.document(); err != nil {
+			return err
+		}
+	}
+	switch {
+	case keeps && o.Config == nil:
+		i.say("%s holds Cairn. It gets this system, and keeps its data and its configuration.", d)
+	case keeps:
+		i.say("%s holds Cairn. It gets this system and the new seed/config.yaml, and keeps its data.", d)
+	default:
+		i.say("ALL OF %s WILL BE ERASED:\n  %s", d, cmp.Or(strings.Join(d.Partitions, "\n  "), "it has no partitions"))
+	}
+	if err := confirm(i.cmd, i.yes, d.Name); err != nil {
+		return err
+	}
+	if err := i.system.Install(i.cmd.Context(), d, o); err != nil {
+		return fmt.Errorf("installation incomplete: %w", err)
+	}
+	i.say("Cairn is installed on %s. Take the stick out when the machine is off, or let it start from that disk.", d.Path())
+	return nil
+}
+
+// document returns the checked configuration that --config names.
+func (i *installer) document() (data []byte, err error) {
+	switch {
+	case strings.Contains(i.config, "://"):
+		data, err = fetchDocument(i.cmd.Context(), i.config)
+	case config.KeyURL(i.config) != "":
+		data, err = (&config.Config{SSHAuthorizedKeys: []string{i.config}}).Marshal()
+	default:
+		data, err = os.ReadFile(i.config)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("--config: %w", err)
+	}
+	all := []config.Source{{Name: "config.yaml", Data: data}}
+	warn(i.cmd, config.Warnings(all))
+	_, _, err = config.Merge(all)
+	return data, err
+}
+
+func fetchDocument(ctx context.Context, url string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := (&http.Client{Timeout: time.Minute}).Do(request)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", request.URL.Host, errors.Unwrap(err)) // without the URL, which may hold a secret
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return nil, fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
+	}
+	return io.ReadAll(io.LimitReader(response.Body, config.MaxSize+1)) // the check refuses the one byte more
+}

@@ -1,0 +1,102 @@
+// Package change decides what a running machine must do to go from one configuration to another.
+package change
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/cairn-os/cairn/pkg/config"
+)
+
+// Step is a part of the boot that init can do again.
+type Step string
+
+// The steps, in the order in which init does them.
+const (
+	Modules    Step = "modules"
+	Sysctls    Step = "sysctls"
+	Files      Step = "files"
+	Keys       Step = "ssh keys"
+	Names      Step = "name servers"
+	Interfaces Step = "interfaces" // includes Names
+)
+
+// Plan is the way from one configuration to another.
+type Plan struct {
+	Changes []string `json:"changes"`           // the lines of config.Difference
+	Steps   []Step   `json:"steps,omitempty"`   // to do again
+	Restart []string `json:"restart,omitempty"` // processes, as far as the machine has them; pods keep running
+	// Reboot names the keys that only a boot applies. If there are any, the machine must apply nothing before it.
+	Reboot []string `json:"reboot,omitempty"`
+}
+
+// live lists the keys that change without a boot, by the beginning of their paths.
+var live = []struct {
+	keys    string
+	step    Step
+	restart string
+}{
+	{"cairn.modules", Modules, ""},
+	{"cairn.sysctls", Sysctls, ""},
+	{"write_files", Files, "containerd"}, // for k3s's registries.yaml
+	{"cairn.time_zone", Files, ""},
+	{"cairn.environment", Files, "containerd control node cairnd"},
+	{"ssh_authorized_keys", Keys, "cairnd"},
+	{"cairn.dns_nameservers cairn.network.nameservers cairn.network.search", Names, "dns"},
+	{"cairn.network.interfaces", Interfaces, "control node dns"},
+	{"cairn.labels cairn.taints cairn.network.firewall.open cairn.cluster.kubelet_args cairn.cluster.kube_proxy_args", "", "node"},
+	{"cairn.cluster.tls_sans cairn.cluster.audit cairn.cluster.pod_security cairn.cluster.disable cairn.cluster.kube_apiserver_args " +
+		"cairn.cluster.kube_controller_manager_args cairn.cluster.kube_scheduler_args", "", "control"},
+	{"cairn.ntp_servers cairn.upgrade cairn.health", "", "cairnd"},
+	{"cairn.registries", "", "containerd"},
+}
+
+// Between returns the plan for a machine that runs with from.
+func Between(from, to *config.Config) Plan {
+	p := Plan{Changes: config.Difference(from, to)}
+	var paths []string
+	for _, line := range p.Changes {
+		path, _, _ := strings.Cut(line[len("+ "):], " = ")
+		paths = append(paths, path)
+	}
+	for _, l := range live {
+		before := len(paths)
+		paths = slices.DeleteFunc(paths, func(path string) bool {
+			return slices.ContainsFunc(strings.Fields(l.keys), func(key string) bool { return strings.HasPrefix(path, key) }) && !needsBoot(path, from, to)
+		})
+		if len(paths) < before {
+			p.Steps, p.Restart = add(p.Steps, l.step), add(p.Restart, strings.Fields(l.restart)...)
+		}
+	}
+	for _, path := range paths {
+		key, _, _ := strings.Cut(path, "[")
+		p.Reboot = add(p.Reboot, key)
+	}
+	return p
+}
+
+// Undone reports whether going back from tried to old leaves nothing of tried. The kernel keeps sysctls, modules and MTUs.
+func Undone(tried, old *config.Config) bool {
+	return !slices.ContainsFunc(config.Difference(tried, old), func(line string) bool {
+		return strings.HasPrefix(line, "- cairn.sysctls") || strings.HasPrefix(line, "- cairn.modules") ||
+			strings.HasPrefix(line, "- cairn.network.interfaces") && strings.Contains(line, ".mtu = ")
+	})
+}
+
+// needsBoot has the exceptions to live: changes that add or remove a process, or that need one which the machine lacks.
+func needsBoot(path string, from, to *config.Config) bool {
+	iscsi := func(c *config.Config) bool { return slices.Contains(c.Cairn.Modules, "iscsi_tcp") }
+	return strings.HasPrefix(path, "ssh_authorized_keys") && (len(from.SSHAuthorizedKeys) == 0 || len(to.SSHAuthorizedKeys) == 0) ||
+		strings.HasPrefix(path, "cairn.modules") && iscsi(from) != iscsi(to) ||
+		strings.HasPrefix(path, "cairn.network.firewall") && to.EffectiveRole() == config.RoleWitness
+}
+
+// add appends the values that are not empty and not in list yet.
+func add[T ~string](list []T, values ...T) []T {
+	for _, v := range values {
+		if v != "" && !slices.Contains(list, v) {
+			list = append(list, v)
+		}
+	}
+	return list
+}

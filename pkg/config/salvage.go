@@ -1,0 +1,67 @@
+package config
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+)
+
+// Salvage returns the values of sources that are right by themselves. Of a source that is no YAML it reads each key of the
+// top level alone. The result is not fit to run a node with; see Reachable.
+func Salvage(sources []Source) *Config {
+	m := newMerger()
+	for _, s := range sources {
+		if m.read(s) == nil {
+			continue
+		}
+		for _, part := range topLevel(s.Data) {
+			_ = m.read(Source{Name: s.Name, Data: part}) // the broken one is lost
+		}
+	}
+	m.translate()
+	c, err := decode(m.root)
+	if err != nil {
+		return &Config{}
+	}
+	if all := c.Cairn.Network.Interfaces; len(all) > 0 && strings.Contains(m.problems.Error(), "cairn.network.interfaces") {
+		all[Others] = Interface{DHCP: true} // the one that was dropped may be the uplink
+	}
+	c.SSHAuthorizedKeys = slices.DeleteFunc(c.SSHAuthorizedKeys, func(key string) bool {
+		return strings.HasPrefix(key, "http://") && !m.k3os[m.at("ssh_authorized_keys").File] // see checkEffects
+	})
+	return c
+}
+
+// topLevel cuts a document before each key of the top level. It undoes what editors do to YAML: UTF-16 and tabs.
+func topLevel(data []byte) (parts [][]byte) {
+	data = bytes.ReplaceAll(bytes.ToValidUTF8(bytes.ReplaceAll(data, []byte{0}, nil), nil), []byte("\t"), []byte("  "))
+	const most = 100 // more than a document has keys
+	for line := range bytes.Lines(data) {
+		if len(parts) == 0 || !bytes.ContainsAny(line[:1], " -#\r\n") || bytes.HasPrefix(line, []byte("---")) {
+			if len(parts) == most {
+				break
+			}
+			parts = append(parts, nil)
+		}
+		parts[len(parts)-1] = append(parts[len(parts)-1], line...)
+	}
+	return parts
+}
+
+// Reachable returns the part of c that lets its owner reach the machine: name, network, keys and password. It also returns
+// that part as a document.
+func (c *Config) Reachable() (*Config, []byte, error) {
+	part := &Config{Hostname: c.Hostname, SSHAuthorizedKeys: c.SSHAuthorizedKeys, Cairn: Cairn{
+		Password: c.Cairn.Password, Cluster: Cluster{UniqueName: c.Cairn.Cluster.UniqueName}, Modules: c.Cairn.Modules, Environment: c.Cairn.Environment,
+		DNSNameservers: c.Cairn.DNSNameservers, NTPServers: c.Cairn.NTPServers, Network: c.Cairn.Network, WiFi: c.Cairn.WiFi,
+	}}
+	if len(c.Cairn.WiFi) > 0 {
+		part.Cairn.WiFiCountry = c.Cairn.WiFiCountry
+	}
+	text, err := part.Marshal()
+	if _, wrong := Parse("", text); wrong != nil {
+		part.Cairn.Network.Interfaces = nil // they do not fit together, so DHCP is the best guess
+		text, err = part.Marshal()
+	}
+	return part, text, err
+}

@@ -1,0 +1,120 @@
+// Package sshkeys fetches the keys that ssh_authorized_keys names by a link, and keeps them for starts without a network.
+package sshkeys
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+
+	"os"
+	"strings"
+	"time"
+
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/provision"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+)
+
+const (
+	// A failed download is repeated after firstPause, then ever less often. Keys are fetched again after refresh, so that one
+	// which its owner removed stops working.
+	firstPause = 2 * time.Second
+	lastPause  = 5 * time.Minute
+	refresh    = 6 * time.Hour
+
+	maxSize = 256 << 10
+)
+
+// Fetcher keeps root's authorized_keys up to date.
+type Fetcher struct {
+	Root    string   // "/" on a machine
+	Entries []string // ssh_authorized_keys
+	// Say gets a line for the console when keys have changed, or when a download fails for a new reason.
+	Say func(string)
+
+	transport http.RoundTripper // of tests
+}
+
+// Run fetches the keys until ctx ends. A link that fails keeps the keys that it had.
+func (f Fetcher) Run(ctx context.Context) {
+	said := ""
+	failed := func(err error, _ time.Duration) {
+		if err.Error() != said {
+			said = err.Error()
+			f.Say(said + "; trying again")
+		}
+	}
+	for retry.Until(ctx, firstPause, lastPause, func() error { return f.update(ctx) }, failed) == nil && retry.Pause(ctx, refresh) == nil {
+		said = ""
+	}
+}
+
+func (f Fetcher) update(ctx context.Context) error {
+	var errs []error
+	for i, entry := range f.Entries {
+		link := config.KeyURL(entry)
+		if link == "" {
+			continue
+		}
+		name := fmt.Sprintf("ssh_authorized_keys[%d]", i) // the link may hold a secret
+		keys, err := f.fetch(ctx, link)
+		path := provision.KeptKeys(f.Root, link)
+		if kept, missing := os.ReadFile(path); err == nil && (missing != nil || string(kept) != keys) {
+			if err = errors.Join(atomicfile.Write(path, []byte(keys), 0o600), provision.SSHKeys(f.Root, f.Entries)); err == nil {
+				f.Say(fmt.Sprintf("%s: keys fetched: %d", name, strings.Count(keys, "\n")))
+			}
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// fetch returns the keys at link, one a line.
+func (f Fetcher) fetch(ctx context.Context, link string) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link, nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := (&http.Client{Transport: f.transport, Timeout: time.Minute}).Do(request)
+	if err != nil {
+		return "", fmt.Errorf("%s cannot be reached: %w", request.URL.Host, cause(err))
+	}
+	defer response.Body.Close()
+	switch {
+	case response.StatusCode != http.StatusOK:
+		return "", fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
+	case request.URL.Scheme == "https" && response.Request.URL.Scheme != "https":
+		return "", fmt.Errorf("%s redirects to a URL without https", request.URL.Host)
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(nil, response.Body, maxSize))
+	if err != nil {
+		return "", err
+	}
+	var keys strings.Builder
+	for line := range strings.Lines(string(body)) {
+		if line = strings.TrimSpace(line); config.IsPublicKey(line) && line[0] != '#' {
+			keys.WriteString(line + "\n")
+		}
+	}
+	if keys.Len() == 0 && strings.TrimSpace(string(body)) != "" { // the page of a captive portal, say
+		return "", fmt.Errorf("%s answers with something that has no public key", request.URL.Host)
+	}
+	return keys.String(), nil
+}
+
+// cause returns the innermost error, which has neither the URL nor a port that differs with each attempt.
+func cause(err error) error {
+	if dns, ok := errors.AsType[*net.DNSError](err); ok {
+		return errors.New("no address for " + dns.Name)
+	}
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
