@@ -223,7 +223,7 @@ func testKill(t *testing.T, m Machine, c *Cluster, signal string, names ...strin
 	}
 }
 
-// TestNativeBadConfig boots with documents that no machine may half apply.
+// TestNativeBadConfig boots with documents that no machine may half apply. The machine can be reached, and says what is wrong.
 func TestNativeBadConfig(t *testing.T) {
 	lane.Require(t, "native")
 	for _, tt := range []struct{ name, document, want string }{
@@ -247,9 +247,7 @@ func TestNativeBadConfig(t *testing.T) {
 			if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(tt.want), 0); err != nil {
 				t.Fatal(err)
 			}
-			if l, ok := m.Console().Find(regexp.MustCompile(`phase \d+/\d+ (network|services)`)); ok {
-				t.Errorf("the boot went on after a bad document: %s", l.Text)
-			}
+			prints(t, m, "cairnctl status || true", `(?s)so this machine joins no cluster.*10\.88\.0\.7.*`+tt.want)
 			for _, pattern := range []string{"store/*", "server/tls/*", "config/generations/*"} {
 				left, err := filepath.Glob(filepath.Join(state, "var/lib/cairn", pattern))
 				if err != nil || len(left) > 0 {

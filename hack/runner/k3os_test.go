@@ -1,0 +1,253 @@
+package runner
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/diskfs/go-diskfs/backend/file"
+	"github.com/diskfs/go-diskfs/filesystem/iso9660"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/hack/nodens"
+	"github.com/cairn-os/cairn/pkg/build/disk"
+)
+
+// k3osFile returns one of the documents of k3OS's owners, by its number. Pairs of old and new text fit it to the test's network.
+func k3osFile(t *testing.T, number string, pairs ...string) string {
+	t.Helper()
+	names, _ := filepath.Glob("../../pkg/config/testdata/k3os/" + number + "-*.yaml")
+	if len(names) != 1 {
+		t.Fatalf("document %s: %v", number, names)
+	}
+	text, err := os.ReadFile(names[0])
+	must(t, err)
+	return strings.NewReplacer(pairs...).Replace(string(text))
+}
+
+// prints waits until a command on m prints something that matches pattern.
+func prints(t *testing.T, m Machine, line, pattern string) {
+	t.Helper()
+	limit := 3 * time.Minute
+	if _, emulated := m.(*VM); emulated {
+		limit = bootLimit
+	}
+	must(t, pollSlowly(within(t, limit), line+" prints "+pattern, func(ctx context.Context) error {
+		out, err := m.Run(ctx, line)
+		if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
+			err = fmt.Errorf("it prints %q", out)
+		}
+		return err
+	}))
+}
+
+// nativeWith starts a machine at 10.88.0.host that has document as a source of its own, as its owner wrote it.
+func nativeWith(t *testing.T, host int, document string) *Native {
+	t.Helper()
+	if err := nodens.Available(); err != nil {
+		t.Skip(err)
+	}
+	state := t.TempDir()
+	dir := filepath.Join(state, "var/lib/cairn/config.d")
+	must(t, os.MkdirAll(dir, 0o700))
+	must(t, os.WriteFile(filepath.Join(dir, "k3os.yaml"), []byte(document), 0o600))
+	m, err := StartNative(t.Context(), builtImage(t), NativeOptions{
+		Name: fmt.Sprint("native-", host), Address: netip.MustParsePrefix(fmt.Sprintf("10.88.0.%d/24", host)), State: state,
+	})
+	must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the end of %s's console:\n%s", m.Name(), m.Console().Tail(30))
+		}
+		must(t, m.Kill())
+	})
+	return m
+}
+
+// TestNativeK3OS gives k3OS's documents to machines, and looks for their effect on Kubernetes. TestVMConfig looks at the rest.
+func TestNativeK3OS(t *testing.T) {
+	lane.Require(t, "native")
+	t.Run("07 with 02 and 09", func(t *testing.T) {
+		server := nativeWith(t, 7, k3osFile(t, "07", "192.0.2.2", "10.88.0.7"))
+		agent := nativeWith(t, 8, k3osFile(t, "02", "192.0.2.10", "10.88.0.7"))
+		nativeWith(t, 9, k3osFile(t, "09", "192.0.2.10", "10.88.0.7"))
+		prints(t, server, "kubectl get nodes -o wide -L zone --no-headers",
+			`native-9 +Ready .*\nnode-0 +Ready .* 10\.88\.0\.7 +203\.0\.113\.7 .*\nnode-d +Ready .* garage\n`)
+		prints(t, server, "kubectl get node node-0 -o jsonpath='[{.spec.taints}]'", `^\[\]$`)
+		prints(t, server, "kubectl get endpointslice kubernetes --no-headers", ` 10\.88\.0\.7 `)
+		prints(t, agent, "cairnctl status", `a plain secret does not prove`)
+	})
+	lane.Long(t, "pkg/config")
+	t.Run("01", func(t *testing.T) {
+		m := nativeWith(t, 7, k3osFile(t, "01"))
+		prints(t, m, "kubectl get node till-07 -o jsonpath='{.metadata.labels.region} {.spec.taints}'", `^south .*"NoSchedule","key":"role","value":"till"`)
+		prints(t, m, "kubectl get --raw /api/v1/nodes/till-07/proxy/healthz", `^ok`) // not through the proxy, which is not there
+	})
+	t.Run("05", func(t *testing.T) {
+		m := nativeWith(t, 7, k3osFile(t, "05"))
+		prints(t, m, "cairnctl logs store", `db\.example\.com`)
+		prints(t, m, "ls -A /var/lib/cairn/store | wc -l", `^0\n`)
+	})
+	t.Run("06", func(t *testing.T) {
+		m := nativeWith(t, 7, k3osFile(t, "06"))
+		prints(t, m, "kubectl get namespace/till helmchart/app -n kube-system -o name", `namespace/till\nhelmchart.*/app\n`)
+		prints(t, m, "crictl pull docker.io/library/none:1 2>&1; cairnctl logs containerd", `192\.0\.2\.5:5000`)
+	})
+	t.Run("11", func(t *testing.T) {
+		m := nativeWith(t, 7, k3osFile(t, "11"))
+		prints(t, m, "kubectl get nodes --no-headers", `^server-1-[0-9a-f]{6} +Ready`)
+		prints(t, m, `kubectl get --raw /metrics | grep -oE '^(etcd_request|node_collector|scheduler)_' | sort -u`, `etcd_request_\nnode_collector_\nscheduler_\n`)
+	})
+}
+
+// ownersKey matches the key that the documents have.
+var ownersKey = regexp.MustCompile(`ssh-ed25519 \S+ owner@laptop`)
+
+func (m *VM) publicKey() string {
+	return strings.TrimSpace(string(ssh.MarshalAuthorizedKey(m.shell.signer.PublicKey())))
+}
+
+// vmWith makes a machine whose seed is document, with the test's key for the owner's.
+func vmWith(t *testing.T, o VMOptions, document string) *VM {
+	t.Helper()
+	m := newTestVM(t, builtImage(t), o)
+	reseed(t, m, "config.yaml", document)
+	return m
+}
+
+// reseed makes m's disk a new copy of the image, with document as seed/name. Without a document it has no seed.
+func reseed(t *testing.T, m *VM, name, document string) {
+	t.Helper()
+	must(t, disk.Copy(builtImage(t).Disk, m.Disk()))
+	must(t, os.Truncate(m.Disk(), m.o.DiskSize))
+	if document != "" {
+		must(t, disk.Seed(m.Disk(), map[string][]byte{name: ownersKey.ReplaceAllLiteral([]byte(document), []byte(m.publicKey()))}))
+	}
+}
+
+// served returns the URL at which a virtual machine gets the text that text returns.
+func served(t *testing.T, text func() string) string {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, text()) }))
+	t.Cleanup(s.Close)
+	return strings.Replace(s.URL, "127.0.0.1", "10.0.2.2", 1)
+}
+
+// keyboard returns a machine's input, and a function that types a line once the console has asked with prompt.
+func keyboard(t *testing.T) (io.Reader, func(m *VM, prompt, line string)) {
+	r, w, err := os.Pipe()
+	must(t, err)
+	t.Cleanup(func() { r.Close(); w.Close() })
+	return r, func(m *VM, prompt, line string) {
+		t.Helper()
+		_, err := m.machine.WaitConsole(within(t, 3*time.Minute), regexp.MustCompile(prompt))
+		must(t, err)
+		_, err = fmt.Fprintln(w, line)
+		must(t, err)
+	}
+}
+
+// TestVMConfig gives documents to real machines, and looks for their effect on the system.
+func TestVMConfig(t *testing.T) {
+	lane.Require(t, "vm")
+	const (
+		keys  = "ssh_authorized_keys: [ssh-ed25519 AAAA owner@laptop]\n"
+		agent = "server_url: 'https://10.0.2.2:1', token: none" // it costs no control plane
+	)
+	t.Run("01", func(t *testing.T) {
+		input, answer := keyboard(t)
+		m := vmWith(t, VMOptions{Input: input}, k3osFile(t, "01"))
+		m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), "-drive", "if=none,id=cd,media=cdrom,file="+cd(t, "k3os: {"+agent+"}"), "-device", "ide-cd,drive=cd")
+		power(t, m)
+		answer(m, `till-07 login: `, "rancher")
+		answer(m, `Password: `, "example")
+		answer(m, `till-07:.*# `, "echo $((6*7)) $(sudo id -u)")
+		expect(t, m, `42 0`)
+		prints(t, m, "cat /run/order /etc/motd /proc/sys/kernel/kptr_restrict /etc/environment; cairnctl status || true",
+			`(?s)^init\nboot\nrun\ntill 7\n1\nhttp_proxy="http://192.0.2.9:3128".*agent.*192\.0\.2\.123`)
+		_, err := ssh.Dial("tcp", m.shell.addr, &ssh.ClientConfig{User: "root", Auth: []ssh.AuthMethod{ssh.Password("example")}, HostKeyCallback: ssh.InsecureIgnoreHostKey()})
+		if err == nil || !strings.Contains(err.Error(), "unable to authenticate") {
+			t.Errorf("ssh with the password: %v; want a refusal", err)
+		}
+	})
+	t.Run("12 under a wrong name, with a key by URL", func(t *testing.T) {
+		m := newTestVM(t, builtImage(t), VMOptions{})
+		reseed(t, m, "config.yaml.txt", k3osFile(t, "12")+"ssh_authorized_keys: ["+served(t, m.publicKey)+"]\n")
+		power(t, m)
+		expect(t, m, `joins no cluster`, `config.yaml.txt:4: cairn.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
+		prints(t, m, "cairnctl status; cairnctl config check 2>&1; ls /var/lib/cairn/store | wc -l", `(?s)joins no cluster.*server-1.*write --cluster-init.*\n0\n$`)
+		// As the manual says.
+		prints(t, m, `mount -o remount,rw /run/cairn/sys && cd /run/cairn/sys/seed && (tail -n 1 config.yaml.txt; echo "k3os: {`+agent+`}") > config.yaml &&
+			rm config.yaml.txt && mount -o remount,ro /run/cairn/sys && cairnctl config check && cairnctl reboot`, `^ok`)
+		expect(t, m, `shutting down`, `services started`)
+		prints(t, m, "cairnctl status || true", `generation 1`)
+	})
+	t.Run("bond and VLANs", func(t *testing.T) {
+		m := vmWith(t, VMOptions{}, keys+"cairn: {"+agent+`, network: {interfaces: {bond0: {bond: [eth0], dhcp: true, addresses: [192.0.2.9/24]},
+  eth1.10: {addresses: [198.51.100.1/24]}, eth1.11: {addresses: [203.0.113.1/24]},
+  far: {driver: e1000}, far.10: {addresses: [198.51.100.2/24]}}}}`)
+		m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), // a cable between two further cards
+			"-netdev", "hubport,id=b,hubid=1", "-device", "virtio-net-pci,netdev=b,romfile=,addr=0x1d",
+			"-netdev", "hubport,id=c,hubid=1", "-device", "e1000,netdev=c,romfile=,addr=0x1e")
+		power(t, m)
+		expect(t, m, `services started`)
+		prints(t, m, "grep Mode /proc/net/bonding/bond0; ip -o addr show bond0", `(?s)active-backup.*inet 192\.0\.2\.9.*inet 10\.0\.2\.15`)
+		prints(t, m, "for i in eth1.10 eth1.11; do arping -D -c 1 -w 2 -I $i 198.51.100.2 | grep Received; done", `^Received 1.*\nReceived 0`)
+		noPhaseFailed(t, m)
+	})
+	lane.Long(t, "pkg/config", "pkg/boot/network", "init")
+	slirp := []string{"192.0.2.81", "10.0.2.15", "192.0.2.82", "10.0.2.15", "192.0.2.1", "10.0.2.2"}
+	second := []string{"-netdev", "user,id=b,net=10.0.3.0/24", "-device", "virtio-net-pci,netdev=b,romfile=,addr=0x1e"}
+	for _, tt := range []struct{ name, document, line, want string }{
+		{"03", k3osFile(t, "03", slirp...), "ip addr show eth0 | grep inet; ip route; cat /etc/resolv.conf; cairnctl status || true",
+			`(?s)^ +inet 10\.0\.2\.15/24[^\n]*\ndefault via 10\.0\.2\.2 dev eth0 +metric 10.*nameserver 10\.0\.2\.2\nnameserver 198\.51\.100\.1`},
+		{"04", k3osFile(t, "04", slirp...), "ip route | head -n 1; kubectl get nodes -o wide", `(?s)dev eth0 +metric 10\d .*pi-2 .* 10\.0\.3\.15 `},
+		{"08", k3osFile(t, "08"), "date +%Z; cat /etc/timezone; cairnctl config show", `(?s)^JST\nAsia/Tokyo\n.*time_zone = Asia/Tokyo`},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			m := vmWith(t, VMOptions{}, tt.document)
+			m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), second...)
+			power(t, m)
+			expect(t, m, `services started`)
+			prints(t, m, tt.line, tt.want)
+			noPhaseFailed(t, m)
+		})
+	}
+}
+
+func noPhaseFailed(t *testing.T, m *VM) {
+	t.Helper()
+	if line, found := m.Console().Find(regexp.MustCompile(`phase .* failed`)); found {
+		t.Error(line.Text)
+	}
+}
+
+// drive returns QEMU's options for a disk at a device.
+func drive(path, device string) []string {
+	id := "d" + strings.TrimSuffix(filepath.Base(path), ".img")
+	return []string{"-drive", "if=none,format=raw,cache=writethrough,id=" + id + ",file=" + path, "-device", device + ",drive=" + id}
+}
+
+// cd returns the image of a CD with the file user-data.
+func cd(t *testing.T, document string) string {
+	t.Helper()
+	dir, path := t.TempDir(), filepath.Join(t.TempDir(), "cd.iso")
+	must(t, os.WriteFile(filepath.Join(dir, "user-data"), []byte(document), 0o600))
+	f, err := os.Create(path)
+	must(t, err)
+	defer f.Close()
+	fs, err := iso9660.Create(file.New(f, false), 0, 0, 2048, dir)
+	must(t, err)
+	must(t, fs.Finalize(iso9660.FinalizeOptions{RockRidge: true, VolumeIdentifier: "cidata"}))
+	must(t, f.Truncate(1<<20))
+	return path
+}
