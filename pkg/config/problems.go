@@ -34,6 +34,14 @@ func (p Problem) String() string {
 // Problems are all mistakes in a document, in its order. Nobody may use the document.
 type Problems []Problem
 
+// Lines returns a line for each problem. Unlike Error it leaves none out.
+func (p Problems) Lines() (lines []string) {
+	for _, one := range p {
+		lines = append(lines, one.String())
+	}
+	return lines
+}
+
 // maxShown limits the lines on the console.
 const maxShown = 20
 

@@ -82,9 +82,7 @@ func chooseConfig(root string, kept generation.Store, line cmdline.Line, seedErr
 	if seedErr != nil {
 		err = errors.Join(fmt.Errorf("the seed configuration cannot be read: %w", seedErr), err)
 	}
-	for _, w := range config.Warnings(all) {
-		warnings = append(warnings, w.String())
-	}
+	warnings = append(warnings, config.Warnings(all).Lines()...)
 	for _, text := range warnings {
 		logf("warning: %s", text)
 	}
@@ -138,10 +136,11 @@ func (m *machine) readDataSources(context.Context) error {
 	all, _, err := sources.Find("/", m.opt.Line)
 	all = slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == sources.UserData }) // a CD cannot ask for itself
 	if !slices.Contains(config.Salvage(all).Cairn.DataSources, config.DataCD) {
+		if _, missing := os.Lstat(sources.UserData); errors.Is(missing, fs.ErrNotExist) {
+			return nil
+		}
 		if _, _, wrong := config.Merge(all); err == nil && wrong == nil && m.seedErr == nil { // else the key may only be unreadable
-			if err := os.Remove(sources.UserData); !errors.Is(err, fs.ErrNotExist) {
-				return err
-			}
+			return os.Remove(sources.UserData)
 		}
 		return nil
 	}

@@ -32,8 +32,8 @@ func (h handler) Reload(try time.Duration) error {
 	}
 }
 
-// reload applies the configuration as it is on the disk now, and reports the result in the status. With try above 0 that is the
-// document on trial, and reload returns when its time ends. Without, it drops such a document.
+// reload applies the configuration as it is on the disk now, and reports the result in the status. With try above 0 it applies the
+// document on trial, and the channel receives when that time is over. With 0 it drops such a document.
 func reload(ctx context.Context, m *machine, try time.Duration) (ends <-chan time.Time) {
 	ctx, cancel := context.WithTimeout(ctx, reloadTimeout)
 	defer cancel()
@@ -70,9 +70,7 @@ func reread(m *machine, st *status.Config) (all []config.Source, c *config.Confi
 	if all, st.Warnings, err = sources.Find("/", m.opt.Line); err != nil {
 		return nil, nil, nil, err
 	}
-	for _, w := range config.Warnings(all) {
-		st.Warnings = append(st.Warnings, w.String())
-	}
+	st.Warnings = append(st.Warnings, config.Warnings(all).Lines()...)
 	c, document, err = config.Merge(all)
 	return all, c, document, err
 }

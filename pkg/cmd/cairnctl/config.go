@@ -49,9 +49,7 @@ func checkConfigCommand(n node) *cobra.Command {
 		if err != nil {
 			return c, err
 		}
-		for _, w := range config.Warnings(all) {
-			c.Warnings = append(c.Warnings, w.String())
-		}
+		c.Warnings = append(c.Warnings, config.Warnings(all).Lines()...)
 		_, _, err = config.Merge(all)
 		problems, ok := errors.AsType[config.Problems](err)
 		if !ok && err != nil {
