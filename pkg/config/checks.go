@@ -100,6 +100,16 @@ var checks = map[string]func(string) string{
 	"timeOfDay":       matches(`^([01][0-9]|2[0-3]):[0-5][0-9]$`, "want a time of day in UTC such as 02:00"),
 	"windowDuration":  within("10m", "24h", "3h"),
 
+	"schedule":         schedule,
+	"retention":        between(1, maxRetention),
+	"recipient":        recipient,
+	"backupPassphrase": backupPassphrase,
+	"s3Endpoint":       s3Endpoint,
+	"s3Folder":         s3Folder,
+	"bucket":           matches(`^[A-Za-z0-9][A-Za-z0-9._-]{1,61}[A-Za-z0-9]$`, "must be the name of a bucket: 3 to 63 letters, digits and - _ ."),
+	"region":           matches(`^[A-Za-z0-9_-]{1,63}$`, "must be the name of a region such as eu-central-1"),
+	"bucketLookup":     matches(`^(auto|dns|path)$`, "must be auto, dns or path"),
+
 	"deadline":     within("1m", "2h", "10m"),
 	"settle":       within("0s", "1h", "30s"),
 	"namespace":    namespace,

@@ -111,7 +111,7 @@ func (c *Config) PassedOn(role string) *Config {
 	if role == RoleServer {
 		k := own.Cluster
 		k.NodeIP, k.NodeInterface, k.ExternalIP, k.Zone, k.UniqueName = nil, "", nil, "", false
-		next.Cairn.Cluster, next.Cairn.Datastore = k, own.Datastore
+		next.Cairn.Cluster, next.Cairn.Datastore, next.Cairn.Backup = k, own.Datastore, own.Backup.passedOn()
 	}
 	keys, _ := next.Marshal() // without them it gets no files
 	words := strings.FieldsFunc(string(keys), func(r rune) bool { return strings.ContainsRune(" \n=,[]{}'\"", r) })

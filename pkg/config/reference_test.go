@@ -111,6 +111,7 @@ This page is generated from the types in pkg/config.
 	})
 	sections = strings.NewReplacer( // a machine must accept each block
 		"\n    # cluster are servers", "```\n\n```yaml\ncairn:\n  install:\n    # cluster are servers",
+		"\n    # passphrase encrypts", "```\n\n```yaml\ncairn:\n  backup:\n    # passphrase encrypts",
 		"-10.0.0.199\n", "-10.0.0.199\n  network: {interfaces: {eth0: {addresses: [10.0.0.2/24]}}}\n").Replace(sections)
 	var top []string
 	for _, child := range k.below {

@@ -123,6 +123,8 @@ type Cairn struct {
 	ZRAM string `yaml:"zram,omitempty" check:"zram"`
 	// Datastore is a database of your own in the place of the store; see `cairnctl help datastore`.
 	Datastore Datastore `yaml:"datastore,omitempty"`
+	// Backup sends encrypted backups to a bucket or a folder; see `cairnctl help backup-schedule`.
+	Backup Backup `yaml:"backup,omitempty"`
 	// Upgrade says where releases come from, and when; see `cairnctl help upgrade`.
 	Upgrade Upgrade `yaml:"upgrade,omitempty" whole:""`
 	// Health says what a new release must achieve, or else the machine goes back.

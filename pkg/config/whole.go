@@ -39,6 +39,9 @@ func (m *merger) checkWhole(c *Config) {
 	if intact("cairn.netboot", "cairn.network.interfaces", "cairn.role") {
 		m.checkNetboot(c)
 	}
+	if translated && intact("cairn.backup", "ssh_authorized_keys", "cairn.role") {
+		m.checkBackup(c)
+	}
 	if m.owners {
 		m.checkEffects(c)
 	}

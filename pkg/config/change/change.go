@@ -39,16 +39,16 @@ var live = []struct {
 	{"cairn.modules", Modules, ""},
 	{"cairn.sysctls", Sysctls, ""},
 	{"write_files", Files, "containerd"}, // for k3s's registries.yaml
-	{"cairn.time_zone", Files, ""},
 	{"cairn.network.authorities", Files, "containerd control cairnd"},
 	{"cairn.environment", Files, "containerd control node cairnd"},
+	{"cairn.time_zone", Files, "cairnd"}, // for the schedule of backups
 	{"ssh_authorized_keys", Keys, "cairnd"},
 	{"cairn.dns_nameservers cairn.network.nameservers cairn.network.search", Names, "dns"},
 	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns"},
 	{"cairn.labels cairn.taints cairn.network.firewall.open cairn.cluster.kubelet_args cairn.cluster.kube_proxy_args", "", "node"},
 	{"cairn.cluster.tls_sans cairn.cluster.audit cairn.cluster.pod_security cairn.cluster.disable cairn.cluster.kube_apiserver_args " +
 		"cairn.cluster.kube_controller_manager_args cairn.cluster.kube_scheduler_args", "", "control"},
-	{"cairn.ntp_servers cairn.upgrade cairn.health", "", "cairnd"},
+	{"cairn.ntp_servers cairn.upgrade cairn.health cairn.backup", "", "cairnd"},
 	{"cairn.netboot", "", "node cairnd"},
 	{"cairn.share_images", "", "containerd cairnd"},
 	{"cairn.registries", "", "containerd"},

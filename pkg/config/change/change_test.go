@@ -14,6 +14,7 @@ func TestBetween(t *testing.T) {
 		{"{}", "cairn: {environment: {A: b}, time_zone: UTC, network: {search: [a]}}", "[files name servers] [containerd control node cairnd dns] []"},
 		{"ssh_authorized_keys: ['github:a']", "ssh_authorized_keys: ['github:b']", "[ssh keys] [cairnd] []"},
 		{"{}", "ssh_authorized_keys: ['github:a', 'github:b']", "[] [] [ssh_authorized_keys]"},
+		{"{}", "cairn: {backup: {folder: /var/lib/usb, passphrase: oven tulip gravel}}", "[] [cairnd] []"},
 		{"hostname: a", "hostname: b\nrun_cmd: [a]\ncairn: {labels: {a: b}}", "[] [node] [hostname run_cmd]"},
 	} {
 		from, err := config.Parse("from", []byte(tt.from))
