@@ -69,14 +69,15 @@ func Load(path string) (*Membership, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read membership %s: %w", path, err)
 	}
-	m, err := decode(data)
+	m, err := Decode(data)
 	if err != nil {
 		return nil, fmt.Errorf("read membership %s: %w", path, err)
 	}
 	return m, nil
 }
 
-func decode(data []byte) (*Membership, error) {
+// Decode is the inverse of Encode. It returns an error for a membership that is not valid.
+func Decode(data []byte) (*Membership, error) {
 	if len(data) > maxSize {
 		return nil, fmt.Errorf("longer than %d bytes", maxSize)
 	}

@@ -174,7 +174,7 @@ func FuzzLoad(f *testing.F) {
 	f.Add([]byte(`null`))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		m, err := decode(data)
+		m, err := Decode(data)
 		if err != nil {
 			return
 		}
@@ -182,7 +182,7 @@ func FuzzLoad(f *testing.F) {
 		if err != nil {
 			t.Fatalf("Encode of what was accepted: %v", err)
 		}
-		again, err := decode(written)
+		again, err := Decode(written)
 		if err != nil {
 			t.Fatal(err)
 		}

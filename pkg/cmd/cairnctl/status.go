@@ -231,8 +231,6 @@ func phaseResult(p status.Phase) string {
 	}
 }
 
-func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-
 func dash(ok bool, s string) string {
 	if !ok {
 		return "-"

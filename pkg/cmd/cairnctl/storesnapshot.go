@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -70,7 +71,7 @@ func (n node) takes(cmd *cobra.Command, file func(args []string) string) *cobra.
 			if to == "" {
 				return nil
 			}
-			if err := download(ctx, c, taken, to); err != nil {
+			if err := createFile(to, func(w io.Writer) error { return c.Download(ctx, taken, w) }); err != nil {
 				return finding{err}
 			}
 			copied = to
@@ -86,9 +87,12 @@ func (n node) takes(cmd *cobra.Command, file func(args []string) string) *cobra.
 	})
 }
 
-// download writes a snapshot to file. The file gets its name only when it is complete.
-func download(ctx context.Context, c *storeapi.Client, s storeapi.Snapshot, file string) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(file), ".snapshot-*")
+// createFile makes a new file with what write writes. The file gets its name only when it is complete and on the disk.
+func createFile(file string, write func(io.Writer) error) (err error) {
+	if _, err := os.Lstat(file); err == nil {
+		return fmt.Errorf("%s exists: name a file that does not", file)
+	}
+	f, err := os.CreateTemp(filepath.Dir(file), ".incomplete-*")
 	if err != nil {
 		return err
 	}
@@ -97,7 +101,7 @@ func download(ctx context.Context, c *storeapi.Client, s storeapi.Snapshot, file
 			err = errors.Join(err, os.Remove(f.Name()))
 		}
 	}()
-	err = c.Download(ctx, s, f)
+	err = write(f)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -105,12 +109,18 @@ func download(ctx context.Context, c *storeapi.Client, s storeapi.Snapshot, file
 		return err
 	}
 	// A link does not replace a file that somebody has made meanwhile.
-	if err := os.Link(f.Name(), file); errors.Is(err, fs.ErrExist) {
+	switch err = os.Link(f.Name(), file); {
+	case errors.Is(err, fs.ErrExist):
 		return fmt.Errorf("%s exists: name a file that does not", file)
-	} else if err != nil {
-		return os.Rename(f.Name(), file) // FAT has no links.
+	case err != nil:
+		err = os.Rename(f.Name(), file) // FAT has no links.
+	default:
+		err = os.Remove(f.Name())
 	}
-	return os.Remove(f.Name())
+	if err != nil {
+		return err
+	}
+	return atomicfile.SyncDir(filepath.Dir(file))
 }
 
 func storeSnapshotsCommand(n node) *cobra.Command {

@@ -10,6 +10,7 @@ func ownPaths() paths { return paths{root: "/"} }
 func sections(p paths) []section {
 	return []section{{"On a workstation:", []*cobra.Command{
 		group("config", "Check and migrate cloud-configs", "", checkConfigCommand(p.root), migrateConfigCommand()),
+		group("backup", "Verify a backup", "", backupVerifyCommand()),
 		imageCommand(), flashCommand(), releaseCommand(p.root), versionCommand(),
 	}}}
 }

@@ -1,0 +1,126 @@
+// Package backup writes and reads backups: one encrypted file with all that a cluster is.
+//
+// A backup is a tar archive, compressed by zstd and encrypted by age (https://age-encryption.org/v1), so it also opens without
+// Cairn:
+//
+//	age -d -i KEY FILE | zstd -d | tar -x
+//
+// Its entries come in this order. An agent's backup has only the first two and volumes.
+//
+//	backup.json               the Header
+//	config.yaml               the machine's merged configuration
+//	membership.json           the cluster's settings, and the server's place in it
+//	server/encryption.yaml    the key of Secrets
+//	server/tls/               the CAs and the key of service accounts
+//	server/manifests/
+//	server/static/
+//	store.db                  a snapshot of the store, unless the cluster has an external datastore
+//	volumes/NAME/             the files of a volume, see package volumetar
+//
+// Nothing is held in memory but the entries up to server/tls, so the size of a backup does not matter. DESIGN.md describes a
+// restore.
+package backup
+
+import (
+	"fmt"
+	"path"
+	"strings"
+	"time"
+)
+
+// format is the version of the layout. A release refuses a backup with a greater one.
+const format = 1
+
+// Names of the archive's entries.
+const (
+	headerEntry     = "backup.json"
+	configEntry     = "config.yaml"
+	membershipEntry = "membership.json"
+	encryptionEntry = "server/encryption.yaml"
+	tlsDir          = "server/tls"
+
+	// ManifestsDir, StaticDir and StoreEntry are also the paths below the directory of Reader.Unpack.
+	ManifestsDir = "server/manifests"
+	StaticDir    = "server/static"
+	StoreEntry   = "store.db"
+	// VolumesDir has a directory for each volume, named as its PersistentVolume.
+	VolumesDir = "volumes"
+)
+
+// Header describes a backup.
+type Header struct {
+	Format     int       `json:"format"`
+	Time       time.Time `json:"time"`
+	Node       string    `json:"node"` // the machine that made it
+	Release    string    `json:"release"`
+	Kubernetes string    `json:"kubernetes"`
+	// Cluster says that the backup is a server's, and has the cluster's keys.
+	Cluster bool `json:"cluster"`
+	// StoreBytes is the size of the store's snapshot; 0 if there is none.
+	StoreBytes int64 `json:"store_bytes,omitempty"`
+	// Members are the servers and witnesses of the store.
+	Members []Member `json:"members,omitempty"`
+	Volumes []Volume `json:"volumes,omitempty"`
+}
+
+// Member is a server or a witness.
+type Member struct {
+	Name    string   `json:"name"`
+	Witness bool     `json:"witness,omitempty"`
+	Hosts   []string `json:"hosts,omitempty"` // its IP addresses
+}
+
+// Volume is a volume whose files are in the backup.
+type Volume struct {
+	Name      string `json:"name"` // of the PersistentVolume
+	Namespace string `json:"namespace"`
+	Claim     string `json:"claim"`
+	Path      string `json:"path"`       // of its directory
+	UsedBytes int64  `json:"used_bytes"` // on the disk, when the backup began
+}
+
+// String returns NAMESPACE/CLAIM.
+func (v Volume) String() string { return v.Namespace + "/" + v.Claim }
+
+// Check returns an error unless Path is a directory that was made for the volume. A restore replaces that directory, so it must
+// not be any other.
+func (v Volume) Check() error {
+	base := path.Base(v.Path)
+	isOwn := base == v.Name || strings.HasPrefix(base, v.Name+"_")
+	isClean := path.IsAbs(v.Path) && path.Clean(v.Path) == v.Path
+	if !isOwn || !isClean {
+		return fmt.Errorf("the directory %q was not made for the volume %q", v.Path, v.Name)
+	}
+	return nil
+}
+
+// Summary describes a backup that was written.
+type Summary struct {
+	Header
+	Bytes int64 `json:"bytes"` // of the encrypted file
+	// Warnings name what the owner may expect in the backup, and is not in it.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+const (
+	namePrefix  = "cairn-"
+	nameSuffix  = ".age"
+	stampLayout = "20060102T150405Z"
+)
+
+// FileName returns the usual name of a backup, such as cairn-till-1-20261226T120000Z.age.
+func FileName(node string, t time.Time) string {
+	return namePrefix + node + "-" + t.UTC().Format(stampLayout) + nameSuffix
+}
+
+// ParseFileName is the inverse of FileName.
+func ParseFileName(name string) (node string, t time.Time, ok bool) {
+	name, hasPrefix := strings.CutPrefix(name, namePrefix)
+	name, hasSuffix := strings.CutSuffix(name, nameSuffix)
+	dash := strings.LastIndexByte(name, '-')
+	if !hasPrefix || !hasSuffix || dash < 1 {
+		return "", time.Time{}, false
+	}
+	t, err := time.Parse(stampLayout, name[dash+1:])
+	return name[:dash], t, err == nil
+}

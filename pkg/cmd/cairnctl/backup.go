@@ -1,0 +1,344 @@
+//go:build linux
+
+package main
+
+import (
+	"archive/tar"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/backup/volumetar"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	clustervolumes "github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/linux/filetree"
+	"github.com/cairn-os/cairn/pkg/store/storeapi"
+	"github.com/cairn-os/cairn/pkg/upgrade/release"
+)
+
+const (
+	// stateDir holds all that a machine keeps.
+	stateDir = "/var/lib/cairn"
+	// backupLock is held during a backup, so that one does not resume the containers that another has paused.
+	backupLock = "/run/cairn/backup-write.lock"
+)
+
+const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
+accounts, manifests, static charts, this machine's configuration, and its volumes whose claims have the annotation
+cairn-os.io/backup=true. "cairnctl restore" brings the cluster back from it, also on a new machine.
+
+Without --output-file the backup goes to /var/tmp. Copy it off this machine, and keep its key in another place.
+
+The backup is encrypted with age. Without flags it uses cairn.backup.recipients or cairn.backup.passphrase, or else your keys
+in ssh_authorized_keys. If there are none, it asks for a passphrase.
+
+On an agent the backup has only that machine's volumes and configuration. See "cairnctl help backup".`
+
+// backupResult is a backup in a file.
+type backupResult struct {
+	backup.Summary
+	File string `json:"file"`
+}
+
+func backupCommand(n node) *cobra.Command {
+	var file string
+	var keys keyFlags
+	cmd := &cobra.Command{
+		Use: "backup", Short: "Write an encrypted backup of the cluster, or verify one", Long: backupLong,
+		Example: "  ssh root@till-1 cairnctl backup --output-file - > monday.age\n" +
+			"  cairnctl backup --output-file /var/lib/usb/monday.age --recipient age1ql3z7hjy54pw3...\n" +
+			"  cairnctl backup --passphrase-file /run/passphrase",
+		Args: usage(cobra.NoArgs),
+	}
+	cmd.Flags().StringVar(&file, "output-file", "", "write it to `FILE`, which must not exist; - is standard output")
+	keys.add(cmd)
+	cmd.AddCommand(backupVerifyCommand())
+	return show(cmd, func(ctx context.Context, _ []string) (r backupResult, err error) {
+		cfg, err := n.effectiveConfig()
+		if err != nil {
+			return r, err
+		}
+		to, err := keys.choose(cmd, cfg)
+		if err != nil {
+			return r, err
+		}
+		write := func(w io.Writer) (err error) {
+			r.Summary, err = n.writeBackup(ctx, w, to, cmd.ErrOrStderr())
+			return err
+		}
+		if r.File = file; file == standardStream {
+			out := cmd.OutOrStdout()
+			if isTerminal(out) {
+				return r, usageError{errors.New("standard output is a terminal; redirect it to a file, and run ssh without -t")}
+			}
+			cmd.SetOut(cmd.ErrOrStderr()) // the summary must not end up in the backup
+			return r, write(out)
+		}
+		hostname, _ := os.Hostname() // it cannot fail on Linux
+		r.File = cmp.Or(file, filepath.Join(n.root, diskTemp, backup.FileName(hostname, time.Now())))
+		return r, createFile(r.File, write)
+	}, printBackup)
+}
+
+func printBackup(w io.Writer, r backupResult) error {
+	place := r.File
+	if place == standardStream {
+		place = "standard output"
+	}
+	fmt.Fprintf(w, "Wrote %s to %s.\n", mebibytes(r.Bytes), place)
+	for _, v := range r.Volumes {
+		fmt.Fprintf(w, "It has the files of the claim %s, %s.\n", v, mebibytes(v.UsedBytes))
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(w, "Warning: %s\n", warning)
+	}
+	_, err := fmt.Fprintln(w, "Keep it off this machine, and check it there with `cairnctl backup verify`.")
+	return err
+}
+
+// effectiveConfig returns the configuration that the machine runs with.
+func (n node) effectiveConfig() (*config.Config, error) {
+	cfg, err := config.Load(filepath.Join(n.root, sources.Effective))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("%w: run this command on the machine, over ssh", errUnreachable)
+	case errors.Is(err, config.ErrNoConfig):
+		return new(config.Config), nil
+	}
+	return cfg, explain(err)
+}
+
+// writeBackup streams a backup of this machine to w, and reports its progress.
+func (n node) writeBackup(ctx context.Context, w io.Writer, to backup.Keys, progress io.Writer) (backup.Summary, error) {
+	unlock, err := lockFile(filepath.Join(n.root, backupLock), "another backup is being written; try again when it has ended")
+	if err != nil {
+		return backup.Summary{}, err
+	}
+	defer unlock()
+	source, warnings, err := n.backupSource(ctx)
+	if err != nil {
+		return backup.Summary{}, err
+	}
+	source.Volumes = func(ctx context.Context, w *tar.Writer) error {
+		capture := volumetar.Capture{Volumes: source.Header.Volumes, SpoolDir: filepath.Join(n.root, diskTemp), Pause: volumetar.PauseContainers}
+		paused, err := capture.Write(ctx, w)
+		if err == nil {
+			fmt.Fprintf(progress, "The containers that use the volumes were paused for %v.\n", paused.Round(10*time.Millisecond))
+		}
+		return err
+	}
+	meter := startMeter(progress, "Written")
+	defer meter.stop()
+	summary, err := backup.Write(ctx, io.MultiWriter(w, meter), to, source)
+	summary.Warnings = warnings
+	return summary, err
+}
+
+// backupSource gathers what goes into a backup. On a server it has the store take a snapshot.
+func (n node) backupSource(ctx context.Context) (s backup.Source, warnings []string, err error) {
+	m, err := membership.Load(filepath.Join(n.root, membership.Path))
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return s, nil, errors.New("this machine belongs to no cluster yet, so there is nothing to back up; see `cairnctl status`")
+	case err != nil:
+		return s, nil, err
+	case m.Role == membership.Witness:
+		return s, nil, errors.New("a witness has neither the cluster's keys nor volumes; make the backup on a server")
+	}
+	running, err := release.Load(filepath.Join(n.root, release.Path))
+	if err != nil {
+		return s, nil, err
+	}
+	s.Header = backup.Header{Time: time.Now().UTC().Truncate(time.Second), Node: m.Node, Release: running.Version, Kubernetes: running.Kubernetes}
+	if s.Config, err = os.ReadFile(filepath.Join(n.root, sources.Effective)); err != nil {
+		return s, nil, err
+	}
+	list, err := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // without local-storage there is no list
+		return s, nil, err
+	}
+	s.Header.Volumes, warnings = chooseVolumes(list, m.Role == membership.Server)
+	if m.Role == membership.Agent {
+		if len(s.Header.Volumes) == 0 {
+			return s, nil, fmt.Errorf("this machine is an agent, and none of its volumes has a claim with the annotation %s=true; "+
+				"back up the cluster on a server", clustervolumes.BackupAnnotation)
+		}
+		return s, warnings, nil
+	}
+	s.Header.Cluster, s.Dir = true, filepath.Join(n.root, stateDir)
+	if s.Membership, err = m.Encode(); err != nil {
+		return s, nil, err
+	}
+	if s.Keys, err = backup.LoadClusterKeys(s.Dir); err != nil {
+		return s, nil, err
+	}
+	if kind := m.Settings.Datastore; kind != "" && kind != membership.OwnStore {
+		return s, append(warnings, fmt.Sprintf("the cluster's objects are in an external datastore (%v), and not in this backup; back that up, too", kind)), nil
+	}
+	return s, warnings, n.addSnapshot(ctx, &s)
+}
+
+// chooseVolumes returns this machine's volumes whose claims opted in. The warnings name those that opted in and are left out: a
+// server's also name those on other machines.
+func chooseVolumes(list clustervolumes.List, isServer bool) (chosen []backup.Volume, warnings []string) {
+	for _, v := range list.Volumes {
+		one := backup.Volume{Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Path: v.Path}
+		if !v.Backup || v.Node != list.Node && !isServer {
+			continue
+		}
+		if v.Node != list.Node {
+			warnings = append(warnings, fmt.Sprintf("the claim %s is on %s, so its files are only in that machine's backups", one, v.Node))
+			continue
+		}
+		_, missing := os.Stat(v.Path)
+		if err := cmp.Or(one.Check(), missing); err != nil {
+			warnings = append(warnings, fmt.Sprintf("the claim %s is not in this backup: %v", one, err))
+			continue
+		}
+		one.UsedBytes = filetree.Usage(v.Path)
+		chosen = append(chosen, one)
+	}
+	return chosen, warnings
+}
+
+// addSnapshot has the store take a snapshot, which s reads when it is written.
+func (n node) addSnapshot(ctx context.Context, s *backup.Source) error {
+	return n.askStore(ctx, func(ctx context.Context, c *storeapi.Client) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		taken, err := c.Take(ctx)
+		if err != nil {
+			return fmt.Errorf("take a snapshot of the store: %w", err)
+		}
+		s.Header.StoreBytes = taken.Size
+		for _, m := range st.Members {
+			s.Header.Members = append(s.Header.Members, backup.Member{Name: m.Name, Witness: m.Witness, Hosts: hostsOf(m.Addresses)})
+		}
+		s.Store = func(ctx context.Context, w io.Writer) error {
+			return n.askStore(ctx, func(ctx context.Context, c *storeapi.Client) error { return c.Download(ctx, taken, w) })
+		}
+		return nil
+	})
+}
+
+func hostsOf(addresses []string) (hosts []string) {
+	for _, address := range addresses {
+		if host, _, err := net.SplitHostPort(address); err == nil {
+			hosts = append(hosts, host)
+		}
+	}
+	return hosts
+}
+
+// lockFile takes a lock that ends with the process. If somebody has it, the error's text is busy.
+func lockFile(path, busy string) (unlock func(), err error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, explain(err)
+	}
+	unlock = func() { _ = f.Close() } // nothing was written
+	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+		unlock()
+		if errors.Is(err, unix.EWOULDBLOCK) {
+			return nil, errors.New(busy)
+		}
+		return nil, fmt.Errorf("lock %s: %w", path, err)
+	}
+	return unlock, nil
+}
+
+// keyFlags say who can decrypt a new backup.
+type keyFlags struct {
+	recipients                     []string
+	recipientsFile, passphraseFile string
+}
+
+func (f *keyFlags) add(cmd *cobra.Command) {
+	cmd.Flags().StringArrayVarP(&f.recipients, "recipient", "r", nil, "encrypt to this age or SSH public `KEY`; may be repeated")
+	cmd.Flags().StringVarP(&f.recipientsFile, "recipients-file", "R", "", "encrypt to the public keys in `FILE`, one on each line; - is standard input")
+	cmd.Flags().StringVar(&f.passphraseFile, "passphrase-file", "", "encrypt to the passphrase in `FILE`; - is standard input")
+}
+
+// choose returns the keys of the flags, else those of the configuration, else a passphrase that it asks for.
+func (f *keyFlags) choose(cmd *cobra.Command, cfg *config.Config) (backup.Keys, error) {
+	keys, err := f.read(cmd)
+	if err != nil {
+		return keys, err
+	}
+	if len(keys.Recipients) > 0 || keys.Passphrase != "" {
+		return keys, keys.Check()
+	}
+	if keys.Recipients, keys.Passphrase = cfg.BackupKeys(); len(keys.Recipients) > 0 || keys.Passphrase != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "Encrypting to %s.\n", configuredKeys(cfg))
+		return keys, nil
+	}
+	if !isTerminal(cmd.InOrStdin()) {
+		return keys, errors.New("backups are encrypted, and there is no key: give --recipient or --passphrase-file, or set cairn.backup.recipients")
+	}
+	if keys.Passphrase, err = askSecret(cmd, "Passphrase for the backup: "); err != nil {
+		return keys, err
+	}
+	if err := keys.Check(); err != nil {
+		return keys, err
+	}
+	again, err := askSecret(cmd, "The same again: ")
+	if err == nil && again != keys.Passphrase {
+		err = errors.New("the two passphrases differ")
+	}
+	return keys, err
+}
+
+func (f *keyFlags) read(cmd *cobra.Command) (backup.Keys, error) {
+	keys := backup.Keys{Recipients: f.recipients}
+	if f.recipientsFile != "" {
+		data, err := readKeyFile(cmd, f.recipientsFile)
+		if err != nil {
+			return keys, err
+		}
+		for line := range strings.Lines(string(data)) {
+			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+				keys.Recipients = append(keys.Recipients, line)
+			}
+		}
+		if len(keys.Recipients) == len(f.recipients) {
+			return keys, fmt.Errorf("%s has no public key", f.recipientsFile)
+		}
+	}
+	if f.passphraseFile != "" {
+		data, err := readKeyFile(cmd, f.passphraseFile)
+		if err != nil {
+			return keys, err
+		}
+		if keys.Passphrase, err = backup.ParsePassphrase(data); err != nil {
+			return keys, fmt.Errorf("%s: %w", f.passphraseFile, err)
+		}
+	}
+	return keys, nil
+}
+
+// configuredKeys names where Config.BackupKeys are from.
+func configuredKeys(cfg *config.Config) string {
+	switch b := cfg.Cairn.Backup; {
+	case b.Passphrase != "":
+		return "cairn.backup.passphrase"
+	case len(b.Recipients) > 0:
+		return "cairn.backup.recipients"
+	}
+	return "the ed25519 and RSA keys in ssh_authorized_keys"
+}

@@ -1,0 +1,256 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync/atomic"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/cairn-os/cairn/pkg/backup"
+)
+
+// standardStream is the file name that stands for standard input or output.
+const standardStream = "-"
+
+const verifyBackupLong = `Prove that a backup can be restored. The command decrypts and reads the whole file, checks the CAs and the store's
+snapshot, and decrypts every Secret in it. It changes nothing, and also runs on a workstation.
+
+FILE may be - for standard input.`
+
+// verifiedBackup is a backup that can be restored.
+type verifiedBackup struct {
+	backup.Header
+	backup.Contents
+	CAHash string `json:"ca_hash,omitempty"` // of the server CA, as in join tokens
+}
+
+func backupVerifyCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "verify FILE", Short: "Prove that a backup can be restored, and describe it", Long: verifyBackupLong,
+		Example: "  cairnctl backup verify monday.age --key-file ~/.ssh/id_ed25519\n  cairnctl backup verify monday.age --output json",
+		Args:    usage(cobra.ExactArgs(1)),
+	}
+	keyFile := keyFileFlag(cmd)
+	return show(cmd, func(ctx context.Context, args []string) (v verifiedBackup, err error) {
+		b, err := openBackup(cmd, args[0], *keyFile)
+		if err != nil {
+			return v, err
+		}
+		defer b.close()
+		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), diskTemp), "cairn-verify-")
+		if err != nil {
+			return v, err
+		}
+		defer os.RemoveAll(dir)
+		b.showProgress(cmd.ErrOrStderr())
+		contents, err := b.Unpack(ctx, dir, nil)
+		if err != nil {
+			return v, fmt.Errorf("%s: %w", args[0], err)
+		}
+		v = verifiedBackup{Header: b.Header, Contents: contents}
+		if b.Header.Cluster {
+			v.CAHash = b.Keys.CAHash()
+		}
+		return v, nil
+	}, printVerified)
+}
+
+func printVerified(w io.Writer, v verifiedBackup) error {
+	fmt.Fprint(w, "This backup can be restored.\n\n")
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(t, "Made\t%s on %s\n", v.Time.Format(time.RFC3339), v.Node)
+	fmt.Fprintf(t, "Release\t%s, Kubernetes %s\n", v.Release, v.Kubernetes)
+	switch {
+	case !v.Cluster:
+		fmt.Fprint(t, "Store\tnone: this is an agent's backup, with its volumes only\n")
+	case v.StoreBytes == 0:
+		fmt.Fprint(t, "Store\tnone: the cluster has an external datastore, which needs its own backup\n")
+	default:
+		fmt.Fprintf(t, "Store\t%d objects, %s\n", v.Objects, mebibytes(v.StoreBytes))
+		fmt.Fprintf(t, "Secrets\t%d, all decrypted\n", v.Secrets)
+	}
+	if v.Cluster {
+		fmt.Fprintf(t, "CA hash\t%s\n", v.CAHash)
+		fmt.Fprintf(t, "Files\t%d in manifests, %d in static\n", v.Manifests, v.Static)
+	}
+	for _, volume := range v.Volumes {
+		fmt.Fprintf(t, "Claim\t%s, %s\n", volume, mebibytes(volume.UsedBytes))
+	}
+	if len(v.Volumes) == 0 {
+		fmt.Fprint(t, "Claims\tnone: see `cairnctl help backup` for how a claim opts in\n")
+	}
+	return t.Flush()
+}
+
+func keyFileFlag(cmd *cobra.Command) *string {
+	return cmd.Flags().StringP("key-file", "i", "",
+		"`FILE` with the age identity, SSH private key or passphrase; - is standard input (default: ask for the passphrase)")
+}
+
+// backupFile is a backup that is open for reading.
+type backupFile struct {
+	*backup.Reader
+	file  io.ReadCloser
+	meter *meter // nil until showProgress
+}
+
+// openBackup opens the backup in the file name with the key in keyFile. Without a key file it asks for a passphrase.
+func openBackup(cmd *cobra.Command, name, keyFile string) (*backupFile, error) {
+	if name == standardStream && keyFile == standardStream {
+		return nil, usageError{errors.New("the backup and its key cannot both come from standard input")}
+	}
+	ids, err := identities(cmd, keyFile)
+	if err != nil {
+		return nil, err
+	}
+	b := &backupFile{file: io.NopCloser(cmd.InOrStdin())}
+	if name != standardStream {
+		if b.file, err = os.Open(name); err != nil {
+			return nil, err
+		}
+	}
+	if b.Reader, err = backup.Open(io.TeeReader(b.file, b), ids); err != nil {
+		b.close()
+		if errors.Is(err, backup.ErrWrongKey) && keyFile == "" {
+			return nil, fmt.Errorf("%s: %w; name the file with its key by --key-file", name, err)
+		}
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return b, nil
+}
+
+// Write counts what was read.
+func (b *backupFile) Write(p []byte) (int, error) {
+	if b.meter == nil {
+		return len(p), nil
+	}
+	return b.meter.Write(p)
+}
+
+func (b *backupFile) showProgress(w io.Writer) { b.meter = startMeter(w, "Read") }
+
+func (b *backupFile) close() {
+	if b.meter != nil {
+		b.meter.stop()
+	}
+	_ = b.file.Close() // it was only read
+}
+
+func identities(cmd *cobra.Command, keyFile string) (backup.Identities, error) {
+	if keyFile == "" {
+		return backup.PassphraseIdentity(func() (string, error) {
+			if !isTerminal(cmd.InOrStdin()) {
+				return "", errors.New("it is encrypted to a passphrase; name a file with that by --key-file")
+			}
+			return askSecret(cmd, "Passphrase of the backup: ")
+		}), nil
+	}
+	data, err := readKeyFile(cmd, keyFile)
+	if err != nil {
+		return nil, err
+	}
+	ids, err := backup.ParseIdentities(data, func() (string, error) {
+		if !isTerminal(cmd.InOrStdin()) {
+			return "", fmt.Errorf("%s has a passphrase, and there is no terminal to ask for it; see `cairnctl help backup`", keyFile)
+		}
+		return askSecret(cmd, "Passphrase of "+keyFile+": ")
+	})
+	if err != nil {
+		return nil, fmt.Errorf("key file %s: %w", keyFile, err)
+	}
+	return ids, nil
+}
+
+// readKeyFile reads a small file, or standard input.
+func readKeyFile(cmd *cobra.Command, name string) ([]byte, error) {
+	const maxSize = 1 << 20
+	in := cmd.InOrStdin()
+	if name != standardStream {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	data, err := io.ReadAll(io.LimitReader(in, maxSize+1))
+	if len(data) > maxSize {
+		return nil, fmt.Errorf("%s is too large for a key file", name)
+	}
+	return data, err
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// askSecret asks for a line that the terminal does not show.
+func askSecret(cmd *cobra.Command, question string) (string, error) {
+	fd := int(cmd.InOrStdin().(*os.File).Fd())
+	before, err := term.GetState(fd)
+	if err != nil {
+		return "", err
+	}
+	fmt.Fprint(cmd.ErrOrStderr(), question)
+	defer fmt.Fprintln(cmd.ErrOrStderr())
+	answer := make(chan string, 1)
+	go func() {
+		line, _ := term.ReadPassword(fd) // an error: the answer is empty
+		answer <- strings.TrimRight(string(line), "\r")
+	}()
+	select {
+	case got := <-answer:
+		return got, nil
+	case <-cmd.Context().Done():
+		return "", errors.Join(errors.New("interrupted"), term.Restore(fd, before))
+	}
+}
+
+// meterInterval is how often a meter reports.
+const meterInterval = 4 * time.Second
+
+// meter counts the bytes that are written to it, and reports them while that goes on.
+type meter struct {
+	bytes atomic.Int64
+	stop  func() // ends the reports, and waits for the last one
+}
+
+func startMeter(w io.Writer, verb string) *meter {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	m := &meter{stop: func() { cancel(); <-done }}
+	go func() {
+		defer close(done)
+		ticker := time.NewTicker(meterInterval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-ticker.C:
+				fmt.Fprintf(w, "%s: %s\n", verb, mebibytes(m.bytes.Load()))
+			}
+		}
+	}()
+	return m
+}
+
+func (m *meter) Write(p []byte) (int, error) {
+	m.bytes.Add(int64(len(p)))
+	return len(p), nil
+}
+
+func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+
+// diskTemp is for temporary files that may be large: on a node, /tmp and root's home are in memory.
+const diskTemp = "/var/tmp"
