@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -90,6 +91,17 @@ func TestOfflineCommands(t *testing.T) {
 
 	out, err := command(t, "", "verify", file)
 	want(t, out, err, "Revision  2\n", "Keys      2\n", "whole")
+	keys := filepath.Join(dir, "encryption.yaml")
+	if err := pki.EnsureEncryption(keys, time.Now()); err != nil {
+		t.Fatal(err)
+	}
+	out, err = command(t, "", "verify", "--encryption", keys, file) // as an import does
+	want(t, out, err, "whole")
+	if _, err := command(t, "", "verify", "--encryption", keys, "--own", file); err == nil || !strings.Contains(err.Error(), "of another cluster") {
+		t.Errorf("verify --own of a snapshot without encrypted Secrets: %v; want that it is of another cluster", err)
+	}
+	out, err = command(t, "", "restore", "--dir", filepath.Join(dir, "new"), "--from", file, "--after", "1800000000000000", "--yes")
+	want(t, out, err, "the store begins with revision 18000000")
 	if _, err := command(t, "", "restore", "--dir", data, "--from", file); !errors.Is(err, errNotConfirmed) {
 		t.Errorf("restore without --yes and nobody to ask: %v; want %v", err, errNotConfirmed)
 	}

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"os"
 	"strings"
 	"time"
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/cairn-os/cairn/pkg/cluster/atrest"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 	"github.com/cairn-os/cairn/pkg/store/peer"
@@ -41,6 +43,7 @@ func restore(ctx context.Context, args []string, t terminal) error {
 	dir := flags.String("dir", defaultDir, "data directory")
 	from := flags.String("from", "", "snapshot to restore")
 	conf := flags.String("config", defaultConfig, "the node's configuration")
+	after := flags.Int64("after", 0, "a revision that clients may have seen; the store begins after it")
 	yes := flags.Bool("yes", false, "do not ask for confirmation")
 	if err := parseAll(flags, args); err != nil {
 		return err
@@ -63,7 +66,7 @@ func restore(ctx context.Context, args []string, t terminal) error {
 	if err := t.confirm(ctx, *yes, "restore"); err != nil {
 		return err
 	}
-	done, err := cluster.Restore(ctx, *dir, *from, quiet(t.err))
+	done, err := cluster.RestoreAfter(ctx, *dir, *from, *after, quiet(t.err))
 	if err != nil {
 		return err
 	}
@@ -109,8 +112,8 @@ func printOthers(w io.Writer, others []peer.Entry) {
 	if len(others) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "The other servers (%s) do not belong to this store any more. On each, with the store stopped, move\n"+
-		"%s/member away, and start it: it joins again and copies the data from here.\n", names(others), defaultDir)
+	fmt.Fprintf(w, "The other servers (%s) do not belong to this store any more. Run `cairnctl store rejoin` on each:\n"+
+		"it joins again and copies the data from here.\n", names(others))
 }
 
 func names(entries []peer.Entry) string {
@@ -121,24 +124,62 @@ func names(entries []peer.Entry) string {
 	return strings.Join(all, ", ")
 }
 
-const verifyUsage = `usage: cairn-store verify FILE
+const verifyUsage = `usage: cairn-store verify [--encryption FILE [--own]] FILE
 
 Reads all of the snapshot FILE and compares it with the hash at its end, and says what is in it.
+
+Flags:
 `
 
 func verify(args []string, t terminal) error {
 	flags := newFlags("verify", verifyUsage, t.err)
+	encryption := flags.String("encryption", "", "refuse the snapshot unless the keys in this EncryptionConfiguration decrypt its Secrets")
+	own := flags.Bool("own", false, "also refuse it if it has no encrypted Secret, as every snapshot of a Cairn cluster has")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	if flags.NArg() != 1 {
 		return errors.New("verify: one FILE is needed; see cairn-store verify --help")
 	}
-	info, err := snapshot.Verify(flags.Arg(0))
+	s, err := snapshot.Open(flags.Arg(0))
 	if err != nil {
 		return err
 	}
-	printSnapshot(t.out, info)
+	defer s.Close()
+	if *encryption != "" {
+		if err := checkSecrets(s, *encryption, *own); err != nil {
+			return err
+		}
+	}
+	printSnapshot(t.out, s.Info)
+	return nil
+}
+
+// checkSecrets refuses a snapshot with which this server's API server would never start.
+func checkSecrets(s *snapshot.Snapshot, encryption string, mustBeOwn bool) error {
+	data, err := os.ReadFile(encryption)
+	if err != nil {
+		return fmt.Errorf("this server lacks the key of Secrets; restore a backup with `cairnctl restore`: %w", err)
+	}
+	keys, err := atrest.Parse(data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", encryption, err)
+	}
+	hasEncrypted := false
+	for row, err := range s.Rows() {
+		if err != nil {
+			return err
+		}
+		encrypted, err := keys.Check(row.Key, row.Value)
+		if err != nil {
+			return fmt.Errorf("%s is a snapshot of another cluster: %w than those in %s. A snapshot lacks its cluster's keys; "+
+				"on a new machine, restore a file of `cairnctl backup` with `cairnctl restore`", s.Info.Path, err, encryption)
+		}
+		hasEncrypted = hasEncrypted || encrypted
+	}
+	if mustBeOwn && !hasEncrypted {
+		return fmt.Errorf("%s is a snapshot of another cluster: it has no encrypted Secret. For an etcd's snapshot use `cairnctl store import`", s.Info.Path)
+	}
 	return nil
 }
 

@@ -26,7 +26,7 @@ func storeCommand(n node) *cobra.Command {
 	return group("store", "Look after the store that keeps Kubernetes' state", storeLong,
 		storeStatusCommand(n), storeMembersCommand(n), storeRemoveCommand(n), storeLeaderCommand(n),
 		storeSnapshotCommand(n), storeSnapshotsCommand(n), storeExportCommand(n), storeVerifyCommand(n),
-		storeRestoreCommand(n, "restore"), storeRestoreCommand(n, "import"), storeRecoverCommand(n),
+		storeRestoreCommand(n, "restore"), storeRestoreCommand(n, "import"), storeRecoverCommand(n), storeRejoinCommand(n),
 	)
 }
 
@@ -218,7 +218,7 @@ func storeRemoveCommand(n node) *cobra.Command {
 		Use:   "remove NAME|ID",
 		Short: "Remove a member from the store's cluster for good",
 		Long: "Remove a member from the store's cluster for good, because its server does not come back. Then fewer members make a\n" +
-			"majority. If the server comes back nevertheless, move /var/lib/cairn/store/member away there: it joins as a new member.",
+			"majority. If the server comes back nevertheless, run \"cairnctl store rejoin\" there.",
 		Example:           "  cairnctl store remove till-3\n  cairnctl store remove 7f7e4a22e1320d7a",
 		Args:              usage(cobra.ExactArgs(1)),
 		ValidArgsFunction: completeArgument(n.memberNames),

@@ -250,7 +250,8 @@ func TestStoreSnapshots(t *testing.T) {
 // TestStoreOffline: what ran is stopped, and started again whatever happens.
 func TestStoreOffline(t *testing.T) {
 	const (
-		verified, restored = "verify -- /snap.db", "restore --dir /data --from /snap.db --yes"
+		withKeys           = "verify --encryption /var/lib/cairn/server/encryption.yaml "
+		verified, restored = withKeys + "--own -- /snap.db", "restore --dir /data --from /snap.db --yes"
 		stopped, started   = "\nstop control\nstop store\n", "\nstart store\nstart control"
 	)
 	for _, tt := range []struct {
@@ -262,7 +263,7 @@ func TestStoreOffline(t *testing.T) {
 		did   string
 	}{
 		{"restore", nil, []string{"restore", "/snap.db", "--yes"}, exitOK, "The store is at revision 4800 now.", verified + stopped + restored + started},
-		{"import", nil, []string{"import", "/snap.db", "--yes"}, exitOK, "Starting control", verified + stopped + restored + started},
+		{"import", nil, []string{"import", "/snap.db", "--yes"}, exitOK, "Starting control", withKeys + "-- /snap.db" + stopped + restored + started},
 		{"nobody confirms", nil, []string{"restore", "/snap.db"}, exitFailed, "nothing was changed", verified},
 		{
 			"the file is damaged", func(s *storeNode) { s.tool("exit 1") },
@@ -286,7 +287,12 @@ func TestStoreOffline(t *testing.T) {
 		},
 		{"recover", nil, []string{"recover", "--yes"}, exitOK, "", strings.TrimSpace(stopped) + "\nrecover --dir /data --yes" + started},
 		{"dry run", nil, []string{"recover", "--dry-run"}, exitOK, "", strings.TrimSpace(stopped) + "\nrecover --dir /data --dry-run" + started},
-		{"verify", nil, []string{"verify", "/snap.db"}, exitOK, "cairn-store verify\n", verified},
+		{"verify", nil, []string{"verify", "/snap.db"}, exitOK, "cairn-store verify\n", "verify -- /snap.db"},
+		{
+			"the only voter does not rejoin", func(s *storeNode) { s.status.Quorum, s.status.Members = true, nil },
+			[]string{"rejoin", "--yes"}, exitFailed, "there is nobody to join", "",
+		},
+		{"nobody confirms to rejoin", nil, []string{"rejoin"}, exitFailed, "nothing was changed", ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			s := newStoreNode(t)

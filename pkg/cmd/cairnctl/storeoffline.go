@@ -19,6 +19,8 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/cluster/atrest"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -53,10 +55,12 @@ const restoreLong = `Go back to a snapshot: Kubernetes' state becomes that of FI
 The command stops the API server and the store, restores the snapshot, and starts both again. Pods keep running. The former
 data are kept in /var/lib/cairn/store/damaged.
 
+A snapshot lacks the cluster's keys, so it must be one of this cluster. On a new machine use "cairnctl restore" with a backup.
+
 Afterwards this server is the store's only member. If there are other servers:
   1. Stop the store on each of them first: cairnctl stop store
   2. Run this command.
-  3. On each of them move /var/lib/cairn/store/member away and start the store: it joins as a new member.`
+  3. On each of them run: cairnctl store rejoin`
 
 const importLong = `Take over the state of an etcd: Kubernetes' state becomes that of FILE, a snapshot which this command made:
 
@@ -89,8 +93,12 @@ func (n node) restoreStore(cmd *cobra.Command, file, word string, yes bool) erro
 	if err != nil {
 		return err
 	}
-	// Before anything stops, in case the file is damaged.
-	if err := n.storeTool(cmd, "verify", "--", path); err != nil {
+	// Before anything stops, in case the file is damaged or of another cluster.
+	verify := []string{"verify", "--encryption", atrest.Path}
+	if word == "restore" {
+		verify = append(verify, "--own")
+	}
+	if err := n.storeTool(cmd, append(verify, "--", path)...); err != nil {
 		return err
 	}
 	s, err := n.storeStatus(cmd.Context())
@@ -109,7 +117,7 @@ func (n node) restoreStore(cmd *cobra.Command, file, word string, yes bool) erro
 	if err := confirm(cmd, yes, word); err != nil {
 		return err
 	}
-	return n.offline(cmd, func() error {
+	return n.offline(cmd, nil, func() error {
 		return n.storeTool(cmd, "restore", "--dir", n.paths.storeDir, "--from", path, "--yes")
 	})
 }
@@ -132,7 +140,7 @@ Changes that this server has not seen are lost. So find the server that has seen
   1. Run the command with --dry-run on each server that is left.
   2. Choose the one with the highest term. If there are several, choose the highest index among them.
   3. Stop the store on all others (cairnctl stop store), and run the command on the one you chose.
-  4. On each other server move /var/lib/cairn/store/member away, then start the store: it joins as a new member.
+  4. On each other server run: cairnctl store rejoin
 
 The command stops the API server and the store, and starts them again. The former data are kept in
 /var/lib/cairn/store/damaged.`
@@ -165,12 +173,59 @@ func storeRecoverCommand(n node) *cobra.Command {
 			if yes {
 				args = append(args, "--yes")
 			}
-			return n.offline(cmd, func() error { return n.storeTool(cmd, args...) })
+			return n.offline(cmd, nil, func() error { return n.storeTool(cmd, args...) })
 		},
 	}
 	cmd.Flags().BoolVar(&dry, "dry-run", false, "describe what it would do, and change nothing")
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
 	return cmd
+}
+
+const rejoinLong = `Set this member's copy of the store aside, and join the others as a new member. Use it on the other servers and witnesses
+after the store was restored or recovered on one server, and on a member that was removed and has come back.
+
+The command stops the API server and the store, and starts them again. The former data are kept in
+/var/lib/cairn/store/damaged.`
+
+func storeRejoinCommand(n node) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "rejoin", Short: "Set this member's data aside, and copy the store from the others", Long: rejoinLong,
+		Example: "  cairnctl store rejoin", Args: usage(cobra.NoArgs),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := n.storeStatus(cmd.Context())
+			switch {
+			case errors.Is(err, errUnreachable):
+				return err
+			case s.Quorum && isOnlyVoter(s):
+				return fmt.Errorf("%w: this server is the store's only voter, so there is nobody to join; run the command on the others", errNotConfirmed)
+			}
+			fmt.Fprintln(cmd.OutOrStdout(), "This member's copy of the store is set aside, and replaced by that of the other servers.")
+			if err := confirm(cmd, yes, "rejoin"); err != nil {
+				return err
+			}
+			return n.offline(cmd, []string{"store"}, func() error { return setMemberAside(n.paths.storeDir) })
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
+	return cmd
+}
+
+func isOnlyVoter(s storeapi.Status) bool {
+	return !slices.ContainsFunc(s.Members, func(m storeapi.Member) bool { return m.ID != s.ID && m.Role == "voter" })
+}
+
+// setMemberAside moves the member's directory away. A store without one joins the members that it knows.
+func setMemberAside(dir string) error {
+	aside := filepath.Join(dir, "damaged")
+	if err := os.MkdirAll(aside, 0o700); err != nil {
+		return err
+	}
+	err := os.Rename(filepath.Join(dir, "member"), filepath.Join(aside, "member-"+time.Now().UTC().Format("20060102T150405Z")))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return atomicfile.SyncDir(dir)
 }
 
 // storeTool runs cairn-store, which knows the store's files. It passes an interrupt on and waits for the program's end.
@@ -190,8 +245,8 @@ func (n node) storeTool(cmd *cobra.Command, args ...string) error {
 }
 
 // offline stops the processes that use the store, calls f and starts them again, even if f fails or the operator interrupts
-// it.
-func (n node) offline(cmd *cobra.Command, f func() error) (err error) {
+// it. Of the processes that were stopped before, it starts only those in alsoStart.
+func (n node) offline(cmd *cobra.Command, alsoStart []string, f func() error) (err error) {
 	ctx, out := cmd.Context(), cmd.OutOrStdout()
 	st, err := n.status(ctx)
 	if err != nil {
@@ -200,10 +255,10 @@ func (n node) offline(cmd *cobra.Command, f func() error) (err error) {
 	var running []string
 	for _, name := range storeUsers {
 		p, ok := processOf(st, name)
-		if !ok {
-			return fmt.Errorf("this node runs no process %s: the cluster keeps its state in an external datastore", name)
+		if !ok && name == "store" {
+			return errors.New("this machine has no store: it is an agent, or the cluster keeps its state in an external datastore")
 		}
-		if p.State != stateStopped {
+		if ok && (p.State != stateStopped || slices.Contains(alsoStart, name)) { // a witness has no control
 			running = append(running, name)
 		}
 	}

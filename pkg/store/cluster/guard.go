@@ -98,7 +98,7 @@ func (n *Node) wasRemoved(ctx context.Context) bool {
 }
 
 // removedHelp says how a removed member can join again.
-const removedHelp = "to join anew, stop the store, move its directory `member` away and start it again"
+const removedHelp = "to join anew, run `cairnctl store rejoin`"
 
 // othersHaveLeader reports whether this member should know a leader: it is the only voter, or the others know a leader that answers
 // this member. If the leader does not answer, the link to it is cut, and a new start would not help.

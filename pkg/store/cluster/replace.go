@@ -98,6 +98,11 @@ func PlanRestore(dir, file string) (RestorePlan, error) {
 // Restore moves the former member's data and addresses to dir/damaged. After a power cut the node is as it was, or restored. The
 // next start or call does what is left to do.
 func Restore(ctx context.Context, dir, file string, log *slog.Logger) (Replaced, error) {
+	return RestoreAfter(ctx, dir, file, 0, log)
+}
+
+// RestoreAfter is Restore for a directory that does not know which revisions clients have seen. The new store begins after seen.
+func RestoreAfter(ctx context.Context, dir, file string, seen int64, log *slog.Logger) (Replaced, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return Replaced{}, err
 	}
@@ -117,6 +122,7 @@ func Restore(ctx context.Context, dir, file string, log *slog.Logger) (Replaced,
 	if err != nil {
 		return Replaced{}, err
 	}
+	after = max(after, seen)
 	note := replacing{Revision: max(info.Revision+snapshot.DefaultBump, after+1) + info.Keys + 1}
 	if id, err := member.ReadIdentity(memberDir(dir)); err == nil {
 		note.Former = id.ID
