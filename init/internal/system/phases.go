@@ -12,6 +12,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/reset"
 	"github.com/cairn-os/cairn/pkg/boot/sequence"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/linux/kmsg"
@@ -62,6 +63,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "slot", Run: m.findSlot, Timeout: time.Minute, RunWhen: slots},
 		{Name: "data", Run: m.data.mount, Timeout: checkTimeout, RunWhen: hardware},
 		{Name: "reset", Run: m.reset, Timeout: resetTimeout},
+		{Name: "restore", Run: m.restoreFiles, Timeout: 2 * time.Minute},
 		{Name: "clock", Run: m.setClock, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "directories", Run: m.makeDirectories, Timeout: time.Minute},
 		{Name: "images", Run: m.data.unpackImages, Timeout: resetTimeout, Policy: sequence.Report, RunWhen: hardware},
@@ -83,6 +85,8 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "network", Run: m.startNetwork, Timeout: networkTimeout + 30*time.Second, Policy: sequence.Report},
 		{Name: "kernel arguments", Run: arguments, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "commands", Run: late, Timeout: commandTimeout, Policy: sequence.Report},
+		{Name: "restore volumes", Run: m.restoreVolumes, Timeout: resetTimeout, Policy: sequence.Report},
+		{Name: status.SeedBackupPhase, Run: m.restoreSeed, Timeout: resetTimeout, Policy: sequence.Report, RunWhen: hasSeedBackup},
 		{Name: "services", Run: m.startServices, Timeout: time.Minute},
 	}
 }

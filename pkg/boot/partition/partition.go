@@ -34,6 +34,12 @@ const LiveData = "CAIRN_LIVE"
 // seed has no room for, and the first boot unpacks them below /var/lib/cairn.
 const Parked = "images/"
 
+// The files on CAIRN_SYS from which a first boot restores a cluster: a backup, and the key that decrypts it.
+const (
+	SeedBackup    = "seed/backup.age"
+	SeedBackupKey = "seed/backup.key"
+)
+
 // Partition numbers. images/grub.cfg names the first three.
 const (
 	SystemNumber = 1

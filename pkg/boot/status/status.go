@@ -124,7 +124,7 @@ type Config struct {
 	Release    string `json:"release"`    // the release that kept it
 	// Problem lists what is wrong with the present configuration. The machine then uses an earlier one, if it has one.
 	Problem string `json:"problem,omitempty"`
-	// Idle says why the machine is no node and joins no cluster: IdleWrong or IdleInstaller. It is "" for a node.
+	// Idle says why the machine is no node and joins no cluster: IdleWrong, IdleInstaller or IdleRestore. It is "" for a node.
 	Idle     string   `json:"idle,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	// Reloads counts how often init has applied the files since the boot. ReloadError is what failed the last time.
@@ -140,7 +140,11 @@ type Config struct {
 const (
 	IdleWrong     = "wrong"     // the configuration is wrong, and there is no earlier one
 	IdleInstaller = "installer" // the system installs Cairn on another disk
+	IdleRestore   = "restore"   // the backup beside the seed is not restored, or not yet
 )
+
+// SeedBackupPhase is the name of the Phase that restores the backup beside the seed.
+const SeedBackupPhase = "seed backup"
 
 // Phase is one finished boot phase.
 type Phase struct {

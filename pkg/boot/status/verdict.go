@@ -45,6 +45,8 @@ func (s Status) judge() Verdict {
 		return Verdict{Problem: "the configuration is wrong, so this machine joins no cluster", Advice: "Correct what stands below, as `cairnctl help config` says."}
 	case c != nil && c.Idle == IdleInstaller:
 		return Verdict{Problem: "this system installs Cairn, and is no node", Advice: "See its console, or `cairnctl help install`."}
+	case c != nil && c.Idle == IdleRestore:
+		return s.judgeSeedBackup()
 	case c != nil && c.OldNetwork:
 		return Verdict{Problem: "the configured network reached nothing, and the last one that did is in use", Advice: "Correct cairn.network or cairn.wifi, and run `cairnctl config apply`."}
 	}
@@ -74,6 +76,18 @@ func (s Status) judge() Verdict {
 		}
 	}
 	return Verdict{Well: true}
+}
+
+func (s Status) judgeSeedBackup() Verdict {
+	for _, p := range s.Phases {
+		if p.Name == SeedBackupPhase && p.Error != "" {
+			return Verdict{
+				Problem: "the backup beside the seed is not restored, so this machine begins no cluster: " + p.Error,
+				Advice:  "Correct seed/backup.age and seed/backup.key and reboot, or use `cairnctl restore`.",
+			}
+		}
+	}
+	return Verdict{Problem: "this machine restores the backup beside its seed", Advice: "It reboots by itself."}
 }
 
 // problem says what is wrong with a process and what to do; "" if nothing is. The states are those of package supervise.

@@ -21,6 +21,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
+	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	clustervolumes "github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
@@ -30,12 +31,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-const (
-	// stateDir holds all that a machine keeps.
-	stateDir = "/var/lib/cairn"
-	// backupLock is held during a backup, so that one does not resume the containers that another has paused.
-	backupLock = "/run/cairn/backup-write.lock"
-)
+// backupLock is held during a backup, so that one does not resume the containers that another has paused.
+const backupLock = "/run/cairn/backup-write.lock"
 
 const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
 accounts, manifests, static charts, this machine's configuration, and its volumes whose claims have the annotation
@@ -172,6 +169,9 @@ func (n node) backupSource(ctx context.Context) (s backup.Source, warnings []str
 		return s, nil, err
 	}
 	s.Header.Volumes, warnings = chooseVolumes(list, m.Role == membership.Server)
+	if dirs, _ := filepath.Glob(filepath.Join(n.root, clustervolumes.Dir, "*_*_*")); err != nil && len(dirs) > 0 { // the pattern is right
+		warnings = append(warnings, "no volume is in this backup, because this node has not listed its claims; see `cairnctl logs node`")
+	}
 	if m.Role == membership.Agent {
 		if len(s.Header.Volumes) == 0 {
 			return s, nil, fmt.Errorf("this machine is an agent, and none of its volumes has a claim with the annotation %s=true; "+
@@ -179,7 +179,7 @@ func (n node) backupSource(ctx context.Context) (s backup.Source, warnings []str
 		}
 		return s, warnings, nil
 	}
-	s.Header.Cluster, s.Dir = true, filepath.Join(n.root, stateDir)
+	s.Header.Cluster, s.Dir = true, filepath.Join(n.root, restore.StateDir)
 	if s.Membership, err = m.Encode(); err != nil {
 		return s, nil, err
 	}

@@ -169,7 +169,7 @@ func configText(c status.Config, uptime status.Seconds) string {
 	if c.TryEndsS > 0 {
 		return fmt.Sprintf("ON TRIAL for %s more; `cairnctl config confirm` keeps it", (c.TryEndsS - uptime).Rough())
 	}
-	if c.Idle != "" {
+	if c.Idle != "" && c.Idle != status.IdleRestore {
 		return "only name, network, keys and password are in use"
 	}
 	if c.Generation == 0 {

@@ -21,11 +21,16 @@ const (
 	Owner    = "/var/lib/cairn/config.yaml"
 	UserData = "/var/lib/cairn/config/user-data" // the copy of a data source's document
 	Dir      = "/var/lib/cairn/config.d"
+	// Restored is the configuration from a backup. All other sources win over it.
+	Restored = "/var/lib/cairn/config/restored.yaml"
 	// Trial takes the place of Owner while it exists. It is in memory, so no boot finds it.
 	Trial = "/run/cairn/config-on-trial.yaml"
 	// Effective is the merged document, which init writes for the other processes.
 	Effective = "/run/cairn/config.yaml"
 )
+
+// besideSeed are the files that belong beside the seed, and are no config files.
+var besideSeed = []string{"readme.txt", "backup.age", "backup.key"}
 
 // Find returns the documents below root and the kernel command line. Later ones win. The warnings name files that look like
 // documents and are not read. Beside an error it returns the documents that it could read.
@@ -38,6 +43,7 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 			err = errors.Join(err, bad)
 		}
 	}
+	add(filepath.Join(root, Restored))
 	seeds := Seeds(filepath.Join(root, System))
 	for i, path := range seeds {
 		switch {
@@ -53,7 +59,7 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 		add(path)
 	}
 	for _, path := range files(filepath.Join(root, System, "seed")) {
-		if name := strings.ToLower(filepath.Base(path)); !meant(name) && name != "readme.txt" {
+		if name := strings.ToLower(filepath.Base(path)); !meant(name) && !slices.Contains(besideSeed, name) {
 			warnings = append(warnings, path+" is not read: the seed's document is seed/config.yaml")
 		}
 	}

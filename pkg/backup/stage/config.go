@@ -1,0 +1,53 @@
+package stage
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+)
+
+// Config returns the config file that a new machine gets from a backup. It is the first of the machine's sources, so whatever
+// the machine's own ones say wins. It is an error if they do not fit together.
+func Config(b *backup.Reader, own []config.Source) ([]byte, error) {
+	own = slices.DeleteFunc(slices.Clone(own), func(s config.Source) bool {
+		return filepath.Base(s.Name) == filepath.Base(sources.Restored) // of an earlier restore
+	})
+	old, err := config.Parse("the backup's config.yaml", b.Config)
+	if errors.Is(err, config.ErrNoConfig) {
+		old, err = new(config.Config), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	leaveOut(old, config.Salvage(own))
+	if old.Hostname == "" { // the old machine had generated its name
+		old.Hostname = b.Header.Node
+	}
+	text, err := old.Marshal()
+	if err != nil {
+		return nil, err
+	}
+	text = append(fmt.Appendf(nil, "# From the backup of %s. Every other config file wins over this one.\n", b.Header.Node), text...)
+	_, _, err = config.Merge(slices.Insert(own, 0, config.Source{Name: "the backup's config.yaml", Data: text}))
+	return text, err
+}
+
+// leaveOut removes from old what must not be merged key by key with the machine's own configuration.
+func leaveOut(old, own *config.Config) {
+	old.Cairn.Install = config.Install{} // it would erase a disk
+	if len(own.Cairn.Network.Interfaces) > 0 {
+		old.Cairn.Network.Interfaces = nil
+		old.Cairn.Cluster.NodeIP, old.Cairn.Cluster.NodeInterface = nil, ""
+	}
+	if b := own.Cairn.Backup; b.HasTarget() {
+		old.Cairn.Backup.Folder, old.Cairn.Backup.S3 = "", config.S3{}
+	}
+	if b := own.Cairn.Backup; len(b.Recipients) > 0 || b.Passphrase != "" {
+		old.Cairn.Backup.Recipients, old.Cairn.Backup.Passphrase = nil, ""
+	}
+}
