@@ -46,8 +46,9 @@ type fleetSpec struct {
 	name     string
 	address  string
 	config   string
-	address6 string // for a machine with both families
-	slots    *slots // for a machine that can be upgraded
+	address6 string            // for a machine with both families
+	slots    *slots            // for a machine that can be upgraded
+	files    map[string][]byte // see NativeOptions.Files
 }
 
 // server, agent and first are the cloud-configs of a fleet; url is of a server that is there already.
@@ -94,7 +95,7 @@ func newFleet(t *testing.T, specs ...fleetSpec) *fleet {
 
 // start powers a machine on; one that was on before finds its data.
 func (f *fleet) start(ctx context.Context, s fleetSpec) (*Native, error) {
-	o := NativeOptions{Name: s.name, Address: mustPrefix(s.address), State: filepath.Join(f.dir, s.name), Config: []byte(s.config)}
+	o := NativeOptions{Name: s.name, Address: mustPrefix(s.address), State: filepath.Join(f.dir, s.name), Config: []byte(s.config), Files: s.files}
 	if s.address6 != "" {
 		o.Address6 = netip.MustParsePrefix(s.address6 + "/64")
 	}

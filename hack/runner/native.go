@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -25,6 +26,8 @@ type NativeOptions struct {
 	Console  io.Writer
 	Input    io.Reader // typed at its console; may be nil
 	Config   []byte    // a cloud-config to merge over the demonstration's; may be nil
+	// Files are further files that the machine finds at its start, by their absolute paths; may be nil.
+	Files map[string][]byte
 	// Root is the root tree to run in place of the built one, Disk and Cmdline are those of nodens.Config: for machines
 	// with slots.
 	Root, Disk, Cmdline string
@@ -53,14 +56,12 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	if err != nil {
 		return nil, err
 	}
+	files := map[string][]byte{"/var/lib/cairn/config.yaml": seed, "/var/lib/cairn/images/hello.tar": hello}
+	maps.Copy(files, o.Files)
 	m := &Native{o: o, console: NewConsole(o.Console), powerOn: time.Now(), done: make(chan struct{})}
 	m.node, err = nodens.Start(ctx, nodens.Config{
 		Tree: cmp.Or(o.Root, built.Tree), Disk: o.Disk, Cmdline: o.Cmdline, StateDir: state, Name: o.Name, Address: o.Address, Address6: o.Address6,
-		Console: m.console, ConsoleIn: o.Input,
-		Seed: map[string][]byte{
-			"/var/lib/cairn/config.yaml":      seed,
-			"/var/lib/cairn/images/hello.tar": hello,
-		},
+		Console: m.console, ConsoleIn: o.Input, Seed: files,
 	})
 	if err != nil {
 		return nil, err

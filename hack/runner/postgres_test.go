@@ -1,0 +1,54 @@
+package runner
+
+import (
+	"archive/tar"
+	"bytes"
+	"fmt"
+	"os"
+	"testing"
+	"testing/fstest"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/static"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+
+	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/target"
+)
+
+const postgresTag = "cairn.local/postgres:17"
+
+// postgresImage returns a container image with Debian's PostgreSQL, as "docker save" writes it.
+func postgresImage(t *testing.T) []byte {
+	t.Helper()
+	c, err := cache.Open("")
+	must(t, err)
+	archive, err := debian.Open(t.Context(), c, target.AMD64.Debian)
+	must(t, err)
+	tree, _, err := archive.Tree(t.Context(), "postgresql-17", "dash",
+		"postgresql-common-", "postgresql-client-common-", "libllvm19-", "locales-", "locales-all-", "debconf-", "ssl-cert-")
+	must(t, err)
+	var layer bytes.Buffer
+	w := tar.NewWriter(&layer)
+	must(t, w.AddFS(os.DirFS(tree)))
+	must(t, w.AddFS(fstest.MapFS{"etc/passwd": {Data: []byte("postgres:x:999:999::/data:/bin/sh\n"), Mode: 0o644}}))
+	must(t, w.Close())
+	image, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: "amd64", RootFS: v1.RootFS{Type: "layers"}, Config: v1.Config{
+		User: "999:999", Env: []string{"PATH=/usr/lib/postgresql/17/bin:/usr/bin", "PGDATA=/data/pg", "PGHOST=127.0.0.1"},
+		Entrypoint: []string{"/bin/sh", "-c", "test -d $PGDATA || initdb --data-checksums --no-sync && exec postgres -k '' -c jit=off"},
+	}})
+	must(t, err)
+	image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
+	must(t, err)
+	var file bytes.Buffer
+	must(t, tarball.Write(name.MustParseReference(postgresTag), image, &file))
+	return file.Bytes()
+}
+
+// sql returns the command line that runs a query in the Deployment db.
+func sql(query string) string { return fmt.Sprintf(`kubectl exec deploy/db -- psql -Atqc "%s"`, query) }
