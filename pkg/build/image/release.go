@@ -43,15 +43,21 @@ type ReleaseOptions struct {
 	Bases   []string // earlier release directories, for deltas
 }
 
-// Release builds the image and adds it to the release directory, out/release, which all targets share.
+// Release builds the image and adds it to the release directory, out/release, which all targets share. It refuses a directory
+// that other keys signed before it builds.
 func (b *Builder) Release(ctx context.Context, o ReleaseOptions) (*releasedir.Report, error) {
+	r := releasedir.Options{
+		Dir: filepath.Join(b.o.Out, "release"), Target: b.o.Target.Name, From: o.From,
+		Channel: o.Channel, Floor: o.Floor, Bases: o.Bases, Keys: b.keys,
+	}
+	if err := r.CheckKeys(); err != nil {
+		return nil, err
+	}
 	built, err := b.Image(ctx, false)
 	if err != nil {
 		return nil, err
 	}
-	return releasedir.Write(ctx, releasedir.Options{
-		Dir: filepath.Join(b.o.Out, "release"), Target: b.o.Target.Name, Info: built.Release, From: o.From,
-		Boot: built.Boot, Root: built.Root, RootHash: built.RootHash, RootBlocks: built.RootBlocks,
-		Channel: o.Channel, Floor: o.Floor, Bases: o.Bases, Keys: b.keys, Now: time.Now(),
-	})
+	r.Info, r.Now = built.Release, time.Now()
+	r.Boot, r.Root, r.RootHash, r.RootBlocks = built.Boot, built.Root, built.RootHash, built.RootBlocks
+	return releasedir.Write(ctx, r)
 }

@@ -19,7 +19,8 @@ func releaseCommand() *cobra.Command {
 			"Deltas are made against the newest other version in the directory, and in each that --base names. A version that\n" +
 			"is there already is replaced only if it is a pre-release, such as 1.2.0-rc.1.\n\n" +
 			"Without --keys your development keys sign, which are made at first use and trusted by images that you build without\n" +
-			"--keys. For others see cairnctl release keys --help; build all images with them.",
+			"--keys. For others see cairnctl release keys --help; build all images with them. A directory that other keys signed\n" +
+			"is refused, also as --base.",
 		Example: "  ./build.sh release\n  ./build.sh release all --version 1.2.0 --keys keys --base /srv/cairn/1.1.0\n" +
 			"  ./build.sh release --version 1.3.0 --keys keys --channel stable --floor 1.2.0 --from 1.1.0",
 		Args: cobra.MaximumNArgs(1),

@@ -73,7 +73,21 @@ func Write(ctx context.Context, o Options) (_ *Report, err error) {
 	return r, nil
 }
 
+// CheckKeys returns an error unless the machines that upgrade from Dir and from Bases would trust what Keys sign. It needs no
+// other option, so a build can call it first.
+func (o Options) CheckKeys() error {
+	for _, dir := range append([]string{o.Dir}, o.Bases...) {
+		if err := o.Keys.Check(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (o Options) write(ctx context.Context, m release.Manifest, images []*image) (*Report, error) {
+	if err := o.CheckKeys(); err != nil {
+		return nil, err
+	}
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
 		return nil, err
 	}

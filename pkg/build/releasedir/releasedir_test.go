@@ -3,8 +3,10 @@ package releasedir
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"io/fs"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -268,5 +270,22 @@ func damageOne(t *testing.T, dir, path string, content []byte, f func()) {
 	f()
 	if err := os.WriteFile(file, whole, 0o644); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// TestOtherKeys: a release by other keys leaves no file, in the directory or beside a base.
+func TestOtherKeys(t *testing.T) {
+	dir, fresh := t.TempDir(), t.TempDir()
+	write(t, version(t, keys(t), dir, "1.0.0", 0))
+	before := tree(t, dir)
+	into, beside := version(t, keys(t), dir, "1.1.0", 1), version(t, keys(t), fresh, "1.1.0", 1)
+	beside.Bases = []string{dir}
+	for _, o := range []Options{into, beside} {
+		if _, err := Write(background(t), o); !errors.Is(err, signing.ErrOtherKeys) {
+			t.Errorf("Write() with the bases %q = %v; want %v", o.Bases, err, signing.ErrOtherKeys)
+		}
+	}
+	if !maps.Equal(tree(t, dir), before) || len(tree(t, fresh)) > 0 {
+		t.Error("a refused release wrote files")
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"time"
 
@@ -41,7 +42,22 @@ type file struct {
 	data []byte
 }
 
-// open reads the metadata of a release directory; there says whether it has any.
+// ErrOtherKeys says that other keys signed a release directory. Its machines would refuse what these keys sign.
+var ErrOtherKeys = errors.New("signed by other keys")
+
+// Check returns an error if k must not sign the release directory dir: ErrOtherKeys, or that the directory has seen a key
+// rotation that k lacks. A directory that is missing or empty passes. Check changes nothing.
+func (k *Keys) Check(dir string) error {
+	_, _, err := k.open(dir, time.Time{})
+	return err
+}
+
+func (k *Keys) otherKeys(dir, file string) error {
+	return fmt.Errorf("%s is %w than those in %s (see its %s), and its machines trust only those: "+
+		"give the directory's own keys with --keys, or use another directory for machines that are installed with these", dir, ErrOtherKeys, k.dir, file)
+}
+
+// open reads the metadata of a release directory; there says whether it has any. It refuses a directory that other keys signed.
 func (k *Keys) open(dir string, now time.Time) (e *edition, there bool, err error) {
 	e = &edition{keys: k, now: now, timestamp: metadata.Timestamp(), snapshot: metadata.Snapshot(), targets: metadata.Targets()}
 	if e.since, err = k.since(dir); err != nil {
@@ -49,6 +65,13 @@ func (k *Keys) open(dir string, now time.Time) (e *edition, there bool, err erro
 	}
 	if there, err = e.read(dir); err != nil {
 		return nil, false, fmt.Errorf("read metadata of %s: %w", dir, err)
+	}
+	// The root metadata alone do not tell: they are written last, and may be missing.
+	signedTargets := func(root *metadata.Metadata[metadata.RootType]) bool {
+		return root.VerifyDelegate(metadata.TARGETS, e.targets) == nil
+	}
+	if there && !slices.ContainsFunc(k.parsed, signedTargets) {
+		return nil, false, k.otherKeys(dir, "list of targets")
 	}
 	// Versions come from the clock, so that a directory that is made anew, from
 	// nothing, is newer than what machines have seen; within a directory they rise
@@ -60,20 +83,19 @@ func (k *Keys) open(dir string, now time.Time) (e *edition, there bool, err erro
 // since finds the newest of k's root metadata that the directory has. Where it
 // has none, no machine goes by any but the newest.
 func (k *Keys) since(dir string) (int, error) {
-	same := 0
 	for n := 0; ; n++ {
 		data, err := os.ReadFile(rootFile(filepath.Join(dir, "metadata"), int64(n+1)))
 		switch {
-		case errors.Is(err, fs.ErrNotExist) && same == 0:
+		case errors.Is(err, fs.ErrNotExist) && n == 0:
 			return len(k.roots) - 1, nil
 		case errors.Is(err, fs.ErrNotExist):
-			return same - 1, nil
+			return n - 1, nil
 		case err != nil:
 			return 0, err
 		case n == len(k.roots):
 			return 0, fmt.Errorf("%s has version %d of root's metadata, which %s lacks: machines believe only the newest keys", dir, n+1, k.dir)
-		case same == n && bytes.Equal(data, k.roots[n]):
-			same++
+		case !bytes.Equal(data, k.roots[n]):
+			return 0, k.otherKeys(dir, fmt.Sprintf("metadata/%d.root.json", n+1))
 		}
 	}
 }

@@ -2,6 +2,7 @@ package signing
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -281,7 +282,7 @@ func TestRenewRefuses(t *testing.T) {
 		t.Errorf("with a clock that is behind: %v", err)
 	}
 	other, _ := keys(t, 1, 1)
-	if _, err := open(t, other).Renew(published, now); err == nil || !strings.Contains(err.Error(), "are these the keys") {
+	if _, err := open(t, other).Renew(published, now); !errors.Is(err, ErrOtherKeys) {
 		t.Errorf("with other keys: %v", err)
 	}
 	// A thief of targets' key writes a list of his own, over a directory that

@@ -1,6 +1,7 @@
 package signing
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -227,5 +228,55 @@ func TestRefuses(t *testing.T) {
 	}
 	if _, err := Open(t.TempDir()); err == nil {
 		t.Error("opened an empty folder")
+	}
+}
+
+// TestOtherKeys: only the keys that signed a directory, or their successors, add to it.
+func TestOtherKeys(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	first, roots := keys(t, 1, 1)
+	rotated := func(from, role string) string {
+		dir := copyTree(t, from)
+		must(Rotate(dir, role, "", "", now))
+		missing, err := SignRoot(dir, roots...)
+		must(errors.Join(missing, err))
+		return dir
+	}
+	stranger, _ := keys(t, 1, 1)
+	second := rotated(first, metadata.TARGETS)
+	for _, c := range []struct {
+		name          string
+		signed, signs string // folders of keys
+		withoutRoots  bool   // the first release was cut before its root metadata
+		want          error
+	}{
+		{name: "the same keys", signed: first, signs: first},
+		{name: "after a rotation", signed: first, signs: second},
+		{name: "after two rotations", signed: first, signs: rotated(second, metadata.TARGETS)},
+		{name: "the same keys after a cut", signed: first, signs: first, withoutRoots: true},
+		{name: "other keys", signed: first, signs: stranger, want: ErrOtherKeys},
+		{name: "other keys with fewer rotations", signed: second, signs: stranger, want: ErrOtherKeys},
+		{name: "other keys after a cut", signed: first, signs: stranger, withoutRoots: true, want: ErrOtherKeys},
+		{name: "a copy that was rotated apart", signed: rotated(first, metadata.TIMESTAMP), signs: second, want: ErrOtherKeys},
+	} {
+		dir, k := t.TempDir(), open(t, c.signs)
+		must(open(t, c.signed).Publish(dir, nil, now))
+		if c.withoutRoots {
+			must(os.Remove(rootFile(filepath.Join(dir, "metadata"), 1)))
+		}
+		if err := k.Check(dir); !errors.Is(err, c.want) {
+			t.Errorf("%s: Check() = %v; want %v", c.name, err, c.want)
+		}
+		if err := k.Publish(dir, nil, now); !errors.Is(err, c.want) {
+			t.Errorf("%s: Publish() = %v; want %v", c.name, err, c.want)
+		}
+		if _, err := client(t, dir, open(t, c.signed).Anchor(), now); err != nil {
+			t.Errorf("%s: the directory's machines refuse it now: %v", c.name, err)
+		}
 	}
 }
