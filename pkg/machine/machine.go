@@ -316,6 +316,10 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	if m.upgrades != nil && m.upgrades.health != nil {
 		st.Health = m.upgrades.healthSeen()
 	}
+	if m.upgrades != nil {
+		open, _, _ := m.upgrades.history.State() // "cairnctl upgrade status" reports an error
+		st.UpgradeProblem = open.Problem
+	}
 	if m.clock != nil {
 		c := m.clock.Status()
 		st.Clock = &c

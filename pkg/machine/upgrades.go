@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
@@ -80,6 +82,7 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 	selector.Watchdog = u.watchdogRecipe
 	o := upgrade.Options{Settings: m.opt.Upgrades.Upgrade, Engine: upgrade.Engine{
 		Running: u.running, Selector: selector, History: u.history, Slots: upgrade.Partitions(device), Host: u, Services: u, Log: m.opt.Log,
+		DataDisk: dataDisk,
 	}}
 	if m.opt.Kubeconfig != "" {
 		o.Node, o.Neighbours = m.ownNode(), m.share
@@ -89,6 +92,14 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 		m.opt.Log.Error("the machine's health is not watched", "error", err)
 	}
 	return u, nil
+}
+
+// dataDisk returns the space on the data partition.
+func dataDisk() (upgrade.Space, error) {
+	var st unix.Statfs_t
+	err := unix.Statfs(upgradeDir, &st)
+	block := int64(st.Bsize)
+	return upgrade.Space{Size: int64(st.Blocks) * block, Free: int64(st.Bavail) * block, Inodes: int64(st.Files), FreeInodes: int64(st.Ffree)}, err
 }
 
 // Announce implements upgrade.Host.

@@ -232,6 +232,7 @@ func (r *run) refuseNow(version string, channel release.Channel) error {
 	if err := errors.Join(r.refuseVersion(version), r.refuseState(version)); err != nil {
 		return err
 	}
+	r.refuseFullDisk()
 	return r.refuseCancelled(version)
 }
 

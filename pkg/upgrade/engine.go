@@ -105,6 +105,8 @@ type Engine struct {
 	Services   Services   // nil: the machine has none
 	Node       Node       // nil: the machine is no node of Kubernetes
 	Tries      int        // how often a new release may boot before it must be confirmed; 0: slot.DefaultTries
+	// DataDisk returns the space on the data partition; nil: there is enough.
+	DataDisk func() (Space, error)
 	// Progress is told of each step's begin, and of each percent of the slot; nil: nobody looks on.
 	Progress func(Progress)
 	Log      *slog.Logger

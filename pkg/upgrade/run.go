@@ -220,6 +220,11 @@ func (r *run) verifyAgain(ctx context.Context) error {
 }
 
 func (r *run) snapshot(ctx context.Context) (err error) {
+	if !r.back { // the running release may be what fills the disk
+		if err := r.roomForTrial(); err != nil {
+			return err
+		}
+	}
 	if r.Services == nil {
 		return nil
 	}

@@ -35,6 +35,8 @@ type Status struct {
 	Watchdog  *Watchdog `json:"watchdog,omitempty"` // nil if none is armed
 	// DataDisk says which error the data disk has or had, and what to do; empty if it had none.
 	DataDisk string `json:"data_disk,omitempty"`
+	// UpgradeProblem says why the upgrade that was begun stopped last; empty if there is none.
+	UpgradeProblem string `json:"upgrade_problem,omitempty"`
 	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
 	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
 	Board        *Board           `json:"board,omitempty"` // nil without a device tree

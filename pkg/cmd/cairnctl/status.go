@@ -76,6 +76,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	fmt.Fprintf(t, "Slot\t%s\n", slotText(st.Slot))
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))
+	if st.UpgradeProblem != "" {
+		fmt.Fprintf(t, "Upgrade\t%s\n", strings.ReplaceAll(st.UpgradeProblem, "\n", "; "))
+	}
 	if st.Config != nil {
 		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}
