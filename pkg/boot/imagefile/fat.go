@@ -131,13 +131,71 @@ func Put(image, name string, files map[string][]byte) error {
 	})
 }
 
-// Seed puts files below /seed of CAIRN_SYS: "config.yaml", "images/x.tar".
+// ErrNoRoom says that files do not fit into the seed.
+var ErrNoRoom = errors.New("no room in the seed")
+
+// seedSpare is how many bytes of CAIRN_SYS stay free, for what an installation and the machine write there.
+const seedSpare = partition.MiB
+
+// Seed puts files below /seed of CAIRN_SYS: "config.yaml", "images/x.tar". If they do not all fit, it writes none and returns
+// ErrNoRoom.
 func Seed(image string, files map[string][]byte) error {
 	seeded := make(map[string][]byte, len(files))
+	var need int64
 	for name, data := range files {
 		seeded[path.Join("seed", name)] = data
+		need += int64(len(data))
+	}
+	room, err := seedFree(image, slices.Collect(maps.Keys(seeded))...)
+	if err != nil {
+		return err
+	}
+	if need > room {
+		return fmt.Errorf("%w: the files have %.1f MiB, and %s of %s has %.1f MiB free", ErrNoRoom, float64(need)/partition.MiB, partition.System, image, float64(room)/partition.MiB)
 	}
 	return Put(image, partition.System, seeded)
+}
+
+// seedFree returns how many bytes the seed can take, if they replace the files of CAIRN_SYS at the given paths.
+func seedFree(image string, replaced ...string) (room int64, err error) {
+	f, err := os.Open(image)
+	if err != nil {
+		return 0, err
+	}
+	defer f.Close()
+	start, size, err := Locate(f, partition.System)
+	if err != nil {
+		return 0, fmt.Errorf("%s of %s: %w", partition.System, image, err)
+	}
+	fs, err := fat32.Read(file.New(f, true), size, start, sectorSize)
+	if err != nil {
+		return 0, fmt.Errorf("%s of %s: %w", partition.System, image, err)
+	}
+	const entrySize, reserved = 4, 2 // of the allocation table
+	cluster := int64(fs.BytesPerCluster())
+	entries := make([]byte, (size-int64(fs.DataStart()))/cluster*entrySize)
+	if _, err := f.ReadAt(entries, start+FATStart+reserved*entrySize); err != nil {
+		return 0, err
+	}
+	for entry := range slices.Chunk(entries, entrySize) {
+		if blank(entry) {
+			room += cluster
+		}
+	}
+	for _, name := range replaced {
+		if info, err := fs.Stat(name); err == nil {
+			room += info.Size()
+		}
+	}
+	return max(room-seedSpare, 0), nil
+}
+
+// HasBackup reports whether the seed of an image has a backup.
+func HasBackup(image string) bool {
+	return EditFAT(image, partition.System, func(fs *fat32.FileSystem) error {
+		_, err := fs.Stat(partition.SeedBackup)
+		return err
+	}) == nil
 }
 
 // ReadFile reads a file of the FAT partition called name of the image.

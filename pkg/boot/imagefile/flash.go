@@ -55,10 +55,19 @@ func Open(path string) (_ *Source, err error) {
 		return nil, errors.Join(fmt.Errorf("%s is no disk image of Cairn; want disk.img.zst or disk.img", path), s.Close())
 	}
 	s.Size = (data.start + data.size + chunk - 1) / chunk * chunk
-	if info, err := s.file.Stat(); err == nil && !s.Compressed && info.Mode().IsRegular() && info.Size() < s.Size {
+	if s.cutShort() {
 		return nil, errors.Join(fmt.Errorf("%s is cut short; download or unpack it again", path), s.Close())
 	}
 	return s, nil
+}
+
+// cutShort reports whether the file is known to end before the image does. Of a pipe or a compressed file only reading tells.
+func (s *Source) cutShort() bool {
+	info, err := s.file.Stat()
+	if err != nil || s.Compressed {
+		return false
+	}
+	return info.Mode().IsRegular() && info.Size() < s.Size
 }
 
 // Close closes the image's file.
@@ -75,10 +84,13 @@ func (s *Source) each(ctx context.Context, do func(at int64, data []byte) error)
 	data := make([]byte, chunk)
 	for at := int64(chunk); ctx.Err() == nil; at += chunk {
 		n, err := io.ReadFull(s.r, data)
-		if errors.Is(err, io.EOF) && at >= s.Size {
+		complete := at >= s.Size
+		if complete && errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err != nil && (at < s.Size || !errors.Is(err, io.ErrUnexpectedEOF) || s.Compressed) {
+		// A plain file may end within a chunk. From zstd the same error says that the checksum is missing.
+		oddEnd := complete && !s.Compressed && errors.Is(err, io.ErrUnexpectedEOF)
+		if err != nil && !oddEnd {
 			return fmt.Errorf("%s is damaged or cut short; download it again: %w", s.file.Name(), err)
 		}
 		if err := do(at, data[:n]); err != nil {
@@ -140,8 +152,13 @@ func (s *Source) Flash(ctx context.Context, d *Device, progress Progress) error 
 	next := int64(chunk)
 	err := s.each(ctx, func(at int64, data []byte) error {
 		progress("write", min(at, s.Size), s.Size)
+		if at > s.Size || len(data) < chunk { // the room of an image that was grown
+			return nil
+		}
 		root, inRoot := s.rootAt(at)
-		if at > s.Size || len(data) < chunk || inRoot && blank(data) && at > root.start && (next < at || f.lastBlank) {
+		// A root's first chunk is always written, and so is the first blank one after its data.
+		afterBlank := at > root.start && (next < at || f.lastBlank)
+		if inRoot && afterBlank && blank(data) {
 			return nil
 		}
 		for gap := max(next, root.start); inRoot && gap < at; gap += chunk { // it was no end

@@ -16,32 +16,46 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config"
 )
 
 const configureLong = `Put a configuration and container images into a disk image. The command needs no root, and checks the configuration first.
 
-It changes disk.img. Given disk.img.zst, it leaves that file alone and writes disk.img beside it.`
+It changes disk.img. Given disk.img.zst, it leaves that file alone and writes disk.img beside it.
+
+With --backup and --backup-key the machine restores that cluster at its first boot. Whoever has the image or the card can then
+read all secrets of the cluster.`
 
 func imageCommand() *cobra.Command {
-	var document, images, grow string
+	var document, images, grow, backup, backupKey string
 	cmd := &cobra.Command{
 		Use: "configure IMAGE", Short: "Put a configuration and container images into a disk image", Long: configureLong,
-		Example: "  cairnctl image configure disk.img.zst --config till-07.yaml\n  cairnctl image configure disk.img --images ./images --grow 8G",
-		Args:    usage(cobra.ExactArgs(1)),
+		Example: "  cairnctl image configure disk.img.zst --config till-07.yaml\n  cairnctl image configure disk.img --images ./images --grow 8G\n" +
+			"  cairnctl image configure disk.img.zst --config till-07.yaml --backup till-07.age --backup-key key.txt",
+		Args: usage(cobra.ExactArgs(1)),
 	}
 	cmd.Flags().StringVar(&document, "config", "", "the file that becomes seed/config.yaml")
 	cmd.Flags().StringVar(&images, "images", "", "a folder with container images as \"docker save\" writes them, up to 1 GiB; they are added to those in IMAGE")
 	cmd.Flags().StringVar(&grow, "grow", "", "the image's new size, such as 8G, for a virtual machine; a card needs none")
+	cmd.Flags().StringVar(&backup, "backup", "", "a backup that the machine restores at its first boot, up to about 120 MiB; it becomes seed/backup.age")
+	cmd.Flags().StringVar(&backupKey, "backup-key", "", "a file with the backup's age identity, SSH private key or passphrase; it becomes seed/backup.key")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if document+images+grow == "" {
-			return usageError{errors.New("give --config, --images or --grow")}
+		if (backup == "") != (backupKey == "") {
+			return usageError{errors.New("give --backup and --backup-key together")}
+		}
+		if document+images+grow+backup == "" {
+			return usageError{errors.New("give --config, --images, --backup or --grow")}
 		}
 		size, badSize := parseSize(grow)
 		seed, badSeed := checkedSeed(cmd, document)
 		archives, badImages := archivesIn(images)
-		if err := errors.Join(badSize, badSeed, badImages); err != nil {
+		files, badBackup := seedBackupFiles(backup, backupKey)
+		if err := errors.Join(badSize, badSeed, badImages, badBackup); err != nil {
 			return err
+		}
+		if seed != nil {
+			files["config.yaml"] = seed
 		}
 		image, err := unpacked(cmd, args[0])
 		if err == nil && size > 0 {
@@ -50,15 +64,48 @@ func imageCommand() *cobra.Command {
 		if err == nil && len(archives) > 0 {
 			err = imagefile.AddImages(image, archives)
 		}
-		if err == nil && seed != nil {
-			err = imagefile.Seed(image, map[string][]byte{"config.yaml": seed})
+		if err == nil && len(files) > 0 {
+			if err = imagefile.Seed(image, files); errors.Is(err, imagefile.ErrNoRoom) && backup != "" {
+				err = backupTooLarge(backup, err)
+			}
 		}
-		if err == nil {
-			cmd.Printf("%s is ready. To write it to a card or disk: cairnctl flash %[1]s DISK\n", image)
+		if err != nil {
+			return err
 		}
-		return err
+		if imagefile.HasBackup(image) { // also from an earlier run, for another machine
+			warn(cmd, []string{image + " holds a backup and its key: each machine that starts from it restores that cluster, so use it for one only"})
+		}
+		cmd.Printf("%s is ready. To write it to a card or disk: cairnctl flash %[1]s DISK\n", image)
+		return nil
 	}
 	return group("image", "Prepare a disk image on a workstation", "", cmd)
+}
+
+// seedBackupFiles reads a backup and its key, and returns them by their names in the seed. Without a backup the map is empty.
+func seedBackupFiles(backup, key string) (map[string][]byte, error) {
+	files := map[string][]byte{}
+	if backup == "" {
+		return files, nil
+	}
+	system, _ := partition.Find(partition.Table(false), partition.System)
+	for name, from := range map[string]string{partition.SeedBackup: backup, partition.SeedBackupKey: key} {
+		if info, err := os.Stat(from); err == nil && info.Size() > system.Size { // before it fills the memory
+			return nil, backupTooLarge(from, fmt.Errorf("it has %d MiB, and all of %s has %d", info.Size()>>20, partition.System, system.Size>>20))
+		}
+		data, err := os.ReadFile(from)
+		if err != nil {
+			return nil, err
+		}
+		if len(data) == 0 {
+			return nil, fmt.Errorf("%s is empty", from)
+		}
+		files[filepath.Base(name)] = data
+	}
+	return files, nil
+}
+
+func backupTooLarge(backup string, cause error) error {
+	return fmt.Errorf("%s does not fit into the image: %w; start the machine without it, copy it there, and run `cairnctl restore`", backup, cause)
 }
 
 var sizeText = regexp.MustCompile(`^([1-9][0-9]{0,5})([MGT])(?:I?B)?$`)
