@@ -129,6 +129,7 @@ type Sighting struct {
 	Message string `json:"message,omitempty"`
 	Node    string `json:"node,omitempty"`
 	Token   string `json:"token,omitempty"`
+	Disk    string `json:"disk,omitempty"` // that it was told to use
 }
 
 // Machine is a machine that has started from the network, or is expected to.

@@ -72,18 +72,23 @@ func (r *Registry) answer(ctx context.Context, v visit) (enroll.Answer, error) {
 	}
 	m, known := find(all, v.Request)
 	seen := controlapi.Sighting{Hardware: v.Hardware, Address: v.source, Key: v.Key()}
-	if again := m.Status.Key == seen.Key && m.Status.Token != ""; again || admits(m, v.Request) {
-		a, err := r.release(ctx, m, v, seen, again)
-		if reason, ok := errors.AsType[Refusal](err); ok && !again {
-			seen.Message = string(reason)
-		} else if ok {
+	switch {
+	case m.answered(v.Request):
+		a, err := r.repeat(ctx, m, v)
+		if reason, refused := errors.AsType[Refusal](err); refused {
 			return enroll.Answer{Message: string(reason)}, nil
-		} else {
-			if err == nil && !again && m.Spec.Replaces != "" {
-				r.forgetPredecessors(ctx, all, m)
-			}
+		}
+		return a, err
+	case admits(m, v.Request):
+		a, err := r.release(ctx, m, v, seen)
+		if err == nil && m.Spec.Replaces != "" {
+			r.forgetPredecessors(ctx, all, m)
+		}
+		reason, refused := errors.AsType[Refusal](err)
+		if !refused {
 			return a, err
 		}
+		seen.Message = string(reason)
 	}
 	if m.Status.Token != "" { // of a diskless machine, which is known by this status
 		message := seen.Message
@@ -117,7 +122,7 @@ func (r *Registry) forgetPredecessors(ctx context.Context, all []*machine, m *ma
 func find(all []*machine, q enroll.Request) (m *machine, known bool) {
 	name := nameOf(q.MAC)
 	for _, fits := range []func(*machine) bool{
-		func(m *machine) bool { return m.Status.Key == q.Key() && m.Status.Token != "" },
+		func(m *machine) bool { return m.answered(q) },
 		func(m *machine) bool { return admits(m, q) },
 		func(m *machine) bool { return m.Status.Token == "" && (m.Status.MAC == q.MAC || m.Name == name) },
 	} {
@@ -133,16 +138,28 @@ func find(all []*machine, q enroll.Request) (m *machine, known bool) {
 
 func nameOf(mac string) string { return strings.ReplaceAll(mac, ":", "-") }
 
+// answered reports whether the machine that asks has got m's token before.
+func (m *machine) answered(q enroll.Request) bool {
+	return m.Status.Token != "" && m.Status.Key == q.Key()
+}
+
 // admits reports whether m's approval is for the machine that asks. A diskless machine forgets its secret at each start, so from the
 // second one on it is known by all of its hardware.
 func admits(m *machine, q enroll.Request) bool {
 	s, was := m.Spec, m.Status
-	if s.Diskless && was.Node != "" {
-		return s.Approved && was.MAC == q.MAC && was.Serial == q.Serial && was.UUID == q.UUID
+	switch {
+	case !s.Approved:
+		return false
+	case s.Diskless && was.Node != "":
+		return was.MAC == q.MAC && was.Serial == q.Serial && was.UUID == q.UUID
+	case s.Key+s.MAC+s.Serial == "": // it would admit anybody
+		return false
 	}
-	is := func(want, have string) bool { return want == "" || want == have }
-	return s.Approved && s.Key+s.MAC+s.Serial != "" && is(s.Key, q.Key()) && is(s.MAC, q.MAC) && is(s.Serial, q.Serial)
+	return is(s.Key, q.Key()) && is(s.MAC, q.MAC) && is(s.Serial, q.Serial)
 }
+
+// is reports whether a machine has what an approval wants. An approval that names nothing takes anything.
+func is(want, have string) bool { return want == "" || want == have }
 
 // makeRoom deletes the oldest Machine that nobody has cared about, if there are too many of those.
 func (r *Registry) makeRoom(ctx context.Context, all []*machine) error {
@@ -154,29 +171,42 @@ func (r *Registry) makeRoom(ctx context.Context, all []*machine) error {
 	return r.Dynamic.Resource(resource).Delete(ctx, oldest.Name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &oldest.ResourceVersion}})
 }
 
-// release gives an approved machine its document. With again the machine has had it, but the answer may have been lost: it gets
-// the same token, as long as that is unused.
-func (r *Registry) release(ctx context.Context, m *machine, v visit, seen controlapi.Sighting, again bool) (a enroll.Answer, err error) {
-	a.Diskless = m.Spec.Diskless
-	if a.Disk, err = chooseDisk(m.Spec, v.Disks, again); err != nil {
+// release uses m's approval up, and gives the machine its config file.
+func (r *Registry) release(ctx context.Context, m *machine, v visit, seen controlapi.Sighting) (a enroll.Answer, err error) {
+	if seen.Disk, err = chooseDisk(m.Spec, v.Disks); err != nil {
 		return a, err
 	}
 	c, err := r.compose(ctx, m.Spec, v.MAC, m.Status.Node, "")
 	if err != nil {
 		return a, err
 	}
-	c.Cairn.ServerURL = v.server
-	if again {
-		c.Cairn.Token, err = r.unusedToken(ctx, m.Status.Token)
-	} else {
-		c.Cairn.Token, err = r.useApproval(ctx, m, seen, c)
+	if c.Cairn.Token, err = r.useApproval(ctx, m, seen, c); err != nil {
+		return a, err
 	}
+	return v.reply(c, seen.Disk, m.Spec.Diskless)
+}
+
+// repeat answers a machine whose answer was lost, or whose installation failed. It gets the same disk, and the same token as long
+// as that is unused.
+func (r *Registry) repeat(ctx context.Context, m *machine, v visit) (a enroll.Answer, err error) {
+	disk, err := sameDisk(m, v.Disks)
 	if err != nil {
 		return a, err
 	}
+	c, err := r.compose(ctx, m.Spec, v.MAC, m.Status.Node, "")
+	if err != nil {
+		return a, err
+	}
+	if c.Cairn.Token, err = r.unusedToken(ctx, m.Status.Token); err != nil {
+		return a, err
+	}
+	return v.reply(c, disk, m.Spec.Diskless)
+}
+
+func (v visit) reply(c *config.Config, disk string, diskless bool) (enroll.Answer, error) {
+	c.Cairn.ServerURL = v.server
 	document, err := c.Marshal()
-	a.Document = string(document)
-	return a, err
+	return enroll.Answer{Document: string(document), Disk: disk, Diskless: diskless}, err
 }
 
 // useApproval makes a token, and records it in m.
@@ -207,36 +237,10 @@ func (r *Registry) unusedToken(ctx context.Context, id string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if !slices.ContainsFunc(tokens, func(t join.TokenInfo) bool { return t.ID == id && t.UsedBy == "" && time.Now().Before(t.Expires) }) {
+	i := slices.IndexFunc(tokens, func(t join.TokenInfo) bool { return t.ID == id && t.UsedBy == "" })
+	if i < 0 || !time.Now().Before(tokens[i].Expires) {
 		r.Log.Warn("a machine asks for a token that is used or has expired", "token", id)
 		return "", refuse("its approval is used up; restart it, and approve it again")
 	}
 	return join.TokenText(ctx, r.Client, id, r.CAFile)
-}
-
-// chooseDisk returns the disk that an approval means. With begun an installation may have written to it already.
-func chooseDisk(s controlapi.Approval, disks []enroll.Disk, begun bool) (string, error) {
-	var all []string
-	for _, d := range disks {
-		all = append(all, d.Path)
-	}
-	usable := func(d enroll.Disk) bool { return d.Holds == "" || s.Erase || begun && !s.Diskless }
-	i := slices.Index(all, s.Disk)
-	switch {
-	case s.Disk != "" && i < 0:
-		return "", refuse("it has no disk %s, only: %s", s.Disk, strings.Join(all, " "))
-	case s.Disk == "" && s.Diskless && (!s.Erase || len(disks) == 0): // it needs none
-		if i = slices.IndexFunc(disks, usable); i < 0 {
-			return "", nil
-		}
-	case len(disks) == 0:
-		return "", refuse("it has no disk of 4 GB; approve it with --diskless")
-	case s.Disk == "" && len(disks) > 1:
-		return "", refuse("it has several disks; approve it with --disk and one of: %s", strings.Join(all, " "))
-	}
-	d := disks[max(i, 0)]
-	if !usable(d) {
-		return "", refuse("its disk %s is not blank (%s); approve it with --erase", d.Path, d.Holds)
-	}
-	return d.Path, nil
 }

@@ -48,6 +48,7 @@ func (r *Registry) compose(ctx context.Context, s controlapi.Approval, mac, last
 		Cairn:    config.Cairn{Role: cmp.Or(s.Role, given.Cairn.Role), ServerURL: "https://server", Token: "not-drawn-until-it-asks"},
 	}
 	record, node, err := r.node(ctx, identity.Hostname)
+	returns := s.Diskless && lastName == identity.Hostname
 	switch {
 	case err != nil:
 		return nil, err
@@ -55,7 +56,7 @@ func (r *Registry) compose(ctx context.Context, s controlapi.Approval, mac, last
 		return nil, refuse("the node %s is alive; only a node that is not Ready gives up its name", identity.Hostname)
 	case s.Replaces != "" && record == nil:
 		return nil, refuse("the cluster has no node %s to replace", s.Replaces)
-	case s.Replaces == "" && record != nil && !(s.Diskless && lastName == identity.Hostname):
+	case s.Replaces == "" && record != nil && !returns:
 		return nil, refuse("the cluster has a node %[1]s; to take its place, approve with --replace %[1]s", identity.Hostname)
 	case s.Replaces != "":
 		if identity.Cairn.Role = string(record.Role); node != nil {

@@ -52,3 +52,4 @@ spec:
               message: {type: string}
               node: {type: string, description: The name that the machine got.}
               token: {type: string, description: The ID of the token that the machine got.}
+              disk: {type: string, description: The disk that the machine was told to use.}

@@ -41,9 +41,13 @@ func describe(m *machine, tokens []join.TokenInfo) controlapi.Machine {
 	case m.Status.Token != "":
 		d.State = "joined"
 		if i := slices.IndexFunc(tokens, func(t join.TokenInfo) bool { return t.ID == m.Status.Token && t.UsedBy == "" }); i >= 0 {
-			d.State = map[bool]string{true: "starting", false: "installing"}[m.Spec.Diskless]
-			if time.Now().After(tokens[i].Expires) {
+			switch {
+			case time.Now().After(tokens[i].Expires):
 				d.State = "expired"
+			case m.Spec.Diskless:
+				d.State = "starting"
+			default:
+				d.State = "installing"
 			}
 		}
 	case m.Status.Key == "":
@@ -64,14 +68,14 @@ func (r *Registry) Approve(ctx context.Context, q controlapi.ApproveRequest) (co
 	if err != nil {
 		return controlapi.Machine{}, err
 	}
-	if m.Status.Token != "" && !(q.Diskless && m.Spec.Diskless) { // this approval is for its next start
+	if staysDiskless := q.Diskless && m.Spec.Diskless; m.Status.Token != "" && !staysDiskless { // this approval is for its next start
 		m.Status = controlapi.Sighting{}
 	}
 	if given := config.Salvage([]config.Source{{Data: []byte(q.Config)}}); q.Replaces == "" { // so that the list shows them
 		q.Hostname, q.Role = cmp.Or(q.Hostname, given.Hostname), cmp.Or(q.Role, given.Cairn.Role)
 	}
 	if m.Status.Key != "" {
-		_, err = chooseDisk(q.Approval, m.Status.Disks, false)
+		_, err = chooseDisk(q.Approval, m.Status.Disks)
 	}
 	if err == nil {
 		_, err = r.compose(ctx, q.Approval, cmp.Or(m.Status.MAC, q.MAC, "02:00:00:00:00:00"), m.Status.Node, q.Config)
@@ -95,10 +99,16 @@ func (r *Registry) Approve(ctx context.Context, q controlapi.ApproveRequest) (co
 
 // unpromised returns a Refusal if a machine other than m is on its way to become the node with a name.
 func (r *Registry) unpromised(ctx context.Context, name string, m *machine) error {
+	if name == "" {
+		return nil
+	}
 	all, err := r.List(ctx)
 	for _, other := range all {
-		same := other.Name == m.Name || m.Status.MAC != "" && other.Status.MAC == m.Status.MAC
-		if !same && name != "" && other.Node() == name && other.State != "joined" && other.State != "expired" {
+		sameCard := m.Status.MAC != "" && other.Status.MAC == m.Status.MAC
+		if other.Name == m.Name || sameCard {
+			continue
+		}
+		if underWay := other.State != "joined" && other.State != "expired"; underWay && other.Node() == name {
 			return refuse("the machine %[1]s is to become %[2]s; to take that back, run \"cairnctl machines remove %[1]s\"", other.Name, name)
 		}
 	}
@@ -123,7 +133,7 @@ func choose(all []*machine, q *controlapi.ApproveRequest) (*machine, error) {
 	if q.MAC+q.Serial != "" {
 		name := cmp.Or(nameOf(q.MAC), fmt.Sprintf("serial-%.6x", sha256.Sum256([]byte(q.Serial))))
 		if i := slices.IndexFunc(all, func(m *machine) bool {
-			return m.Name == name || cmp.Or(q.MAC, m.Status.MAC) == m.Status.MAC && cmp.Or(q.Serial, m.Status.Serial) == m.Status.Serial
+			return m.Name == name || is(q.MAC, m.Status.MAC) && is(q.Serial, m.Status.Serial)
 		}); i >= 0 {
 			return all[i], nil
 		}

@@ -1,0 +1,270 @@
+package machines
+
+import (
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	dynamicfake "k8s.io/client-go/dynamic/fake"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/cairn-os/cairn/pkg/cluster/enroll"
+	"github.com/cairn-os/cairn/pkg/cluster/join"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/kube/node/declared"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// cluster is a Registry on a fake API server. It has the server "alive", which starts machines, and the agent "dead".
+type cluster struct {
+	*Registry
+	t        *testing.T
+	conflict bool // another server updates each Machine first
+}
+
+func newCluster(t *testing.T) *cluster {
+	c, dir := &cluster{t: t}, t.TempDir()
+	objects := dynamicfake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{resource: "MachineList"})
+	objects.PrependReactor("patch", definitions.Resource, func(clienttesting.Action) (bool, runtime.Object, error) {
+		return true, &unstructured.Unstructured{}, nil
+	})
+	objects.PrependReactor("create", resource.Resource, func(a clienttesting.Action) (bool, runtime.Object, error) {
+		o := a.(clienttesting.CreateAction).GetObject().(*unstructured.Unstructured)
+		o.SetResourceVersion("1")
+		o.SetUID("1")
+		return false, nil, nil
+	})
+	objects.PrependReactor("update", resource.Resource, func(clienttesting.Action) (bool, runtime.Object, error) {
+		return c.conflict, nil, errors.New("the object has been modified")
+	})
+	c.Registry = New(Options{Client: fake.NewClientset(), Dynamic: objects, Log: slog.New(slog.DiscardHandler),
+		ConfigFile: filepath.Join(dir, "config.yaml"), CAFile: filepath.Join(dir, "ca.crt")})
+	c.strangers.Each, c.strangers.All = 1000, 1000
+	must(t, os.WriteFile(c.ConfigFile, []byte("hostname: alive"), 0o600))
+	must(t, os.WriteFile(c.CAFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: []byte("only its hash counts")}), 0o600))
+	c.addNode("alive", "server", corev1.ConditionTrue, "cairn: {netboot: {enabled: true}}")
+	c.addNode("dead", "agent", corev1.ConditionUnknown, "")
+	return c
+}
+
+func (c *cluster) addNode(name, role string, ready corev1.ConditionStatus, bequest string) {
+	text, err := declared.Declaration{Bequest: bequest}.Text()
+	must(c.t, err)
+	_, err = c.Client.CoreV1().Nodes().Create(c.t.Context(), &corev1.Node{
+		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{declared.Annotation: text}},
+		Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: ready}}},
+	}, metav1.CreateOptions{})
+	must(c.t, err)
+	_, err = c.Client.CoreV1().Secrets(join.Namespace).Create(c.t.Context(), &corev1.Secret{
+		ObjectMeta: metav1.ObjectMeta{Name: join.NodePrefix + name}, Type: join.NodeType, Data: map[string][]byte{"role": []byte(role)},
+	}, metav1.CreateOptions{})
+	must(c.t, err)
+}
+
+func (c *cluster) ask(q enroll.Request) enroll.Answer {
+	c.t.Helper()
+	a, err := c.answer(c.t.Context(), visit{q, "10.0.0.9", "https://10.0.0.2:6443"})
+	must(c.t, err)
+	return a
+}
+
+func (c *cluster) approve(q controlapi.ApproveRequest) {
+	c.t.Helper()
+	_, err := c.Approve(c.t.Context(), q)
+	must(c.t, err)
+}
+
+func (c *cluster) tokens() []join.TokenInfo {
+	all, err := join.ListTokens(c.t.Context(), c.Client)
+	must(c.t, err)
+	return all
+}
+
+const tillMAC = "52:54:00:00:00:07"
+
+// request is what a machine sends. It has another secret at each start.
+func request(secret, mac, serial, uuid string) enroll.Request {
+	return enroll.Request{Secret: strings.Repeat(secret, 26), Hardware: enroll.Hardware{MAC: mac, Serial: serial, UUID: uuid, Disks: disks(blankA)}}
+}
+
+var (
+	till      = request("a", tillMAC, "PF7", "u7")
+	twin      = request("b", tillMAC, "PF7", "u7") // the till after a restart, or a thief who knows its hardware
+	sameMAC   = request("c", tillMAC, "PF8", "u8")
+	otherCard = request("d", "52:54:00:00:00:08", "PF7", "u7")
+	otherUUID = request("e", tillMAC, "PF7", "u8")
+	stranger  = request("f", "52:54:00:00:00:09", "", "")
+)
+
+func TestWhoGetsAToken(t *testing.T) {
+	type asks struct {
+		who  enroll.Request
+		gets bool
+	}
+	for name, c := range map[string]struct {
+		approval approval // as kubectl may write it
+		order    []asks
+		tokens   int // that are left
+	}{
+		"no approval":          {approval{MAC: tillMAC}, []asks{{till, false}, {stranger, false}}, 0},
+		"approval of nobody":   {approval{Approved: true}, []asks{{till, false}, {stranger, false}}, 0},
+		"by code":              {approval{Approved: true, Key: till.Key()}, []asks{{twin, false}, {till, true}, {twin, false}, {till, true}}, 1},
+		"by MAC, once":         {approval{Approved: true, MAC: tillMAC}, []asks{{otherCard, false}, {till, true}, {sameMAC, false}, {twin, false}}, 1},
+		"by serial, once":      {approval{Approved: true, Serial: "PF7"}, []asks{{stranger, false}, {sameMAC, false}, {otherCard, true}, {till, false}}, 1},
+		"by MAC and serial":    {approval{Approved: true, MAC: tillMAC, Serial: "PF7"}, []asks{{sameMAC, false}, {otherCard, false}, {till, true}}, 1},
+		"name of a live node":  {approval{Approved: true, MAC: tillMAC, Replaces: "alive"}, []asks{{till, false}}, 0},
+		"name of a dead node":  {approval{Approved: true, MAC: tillMAC, Hostname: "dead"}, []asks{{till, false}}, 0},
+		"replaces a dead node": {approval{Approved: true, MAC: tillMAC, Replaces: "dead"}, []asks{{till, true}}, 1},
+		"disk that it lacks":   {approval{Approved: true, MAC: tillMAC, Disk: "/dev/sdb"}, []asks{{till, false}}, 0},
+		"diskless server":      {approval{Approved: true, MAC: tillMAC, Diskless: true, Role: "server"}, []asks{{till, false}}, 0},
+		"diskless, each start": {approval{Approved: true, Key: till.Key(), Diskless: true},
+			[]asks{{twin, false}, {till, true}, {sameMAC, false}, {otherCard, false}, {otherUUID, false}, {twin, true}}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newCluster(t)
+			must(t, w.save(t.Context(), &machine{ObjectMeta: metav1.ObjectMeta{Name: "approved"}, Spec: c.approval}))
+			for i, step := range c.order {
+				if a := w.ask(step.who); (a.Document != "") != step.gets {
+					t.Errorf("request %d is answered %+v; want a config file: %v", i+1, a, step.gets)
+				}
+			}
+			if got := w.tokens(); len(got) != c.tokens {
+				t.Errorf("tokens = %+v; want %d", got, c.tokens)
+			}
+		})
+	}
+}
+
+func TestTokenAdmitsOnlyItsRoleOnce(t *testing.T) {
+	for role, want := range map[string]string{"": "agent", "agent": "agent", "server": "server", "witness": "server"} {
+		w := newCluster(t)
+		w.approve(controlapi.ApproveRequest{Approval: approval{MAC: tillMAC, Role: role}})
+		c, err := config.Parse("answer", []byte(w.ask(till).Document))
+		must(t, err)
+		made := w.tokens()[0]
+		if string(made.Role) != want || !made.Once || made.Expires.IsZero() || !strings.Contains(c.Cairn.Token, made.ID) {
+			t.Errorf("the role %q gets %+v; want a token of %s for one use, which expires", role, made, want)
+		}
+	}
+}
+
+func TestNoToken(t *testing.T) {
+	for name, event := range map[string]func(*cluster){
+		"netboot is off": func(w *cluster) {
+			must(w.t, w.Client.CoreV1().Nodes().Delete(w.t.Context(), "alive", metav1.DeleteOptions{}))
+		},
+		"another server was faster": func(w *cluster) { w.conflict = true },
+		"the approval was removed":  func(w *cluster) { w.ask(till); must(w.t, w.Remove(w.t.Context(), tillMAC)) },
+		"the token was revoked":     func(w *cluster) { w.ask(till); must(w.t, join.RevokeToken(w.t.Context(), w.Client, w.tokens()[0].ID)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newCluster(t)
+			w.approve(controlapi.ApproveRequest{Approval: approval{MAC: tillMAC}})
+			event(w)
+			if a, _ := w.answer(t.Context(), visit{Request: till}); a.Document != "" || len(w.tokens()) > 0 {
+				t.Errorf("answer = %+v, tokens = %+v; want neither", a, w.tokens())
+			}
+		})
+	}
+}
+
+// TestAsksAgain: a machine whose answer was lost, or whose installation failed, gets the disk that it got, and no other.
+func TestAsksAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		approval    approval
+		first, then []enroll.Disk
+		refusal     string
+	}{
+		"half installed":       {approval{}, disks(blankA), disks(cairnA), ""},
+		"erase":                {approval{Erase: true}, disks(usedA), disks(usedA), ""},
+		"diskless, erase":      {approval{Diskless: true, Erase: true}, disks(usedA), disks(usedA), ""},
+		"diskless, half made":  {approval{Diskless: true}, disks(blankA, blankB), disks(usedA, blankB), ""},
+		"diskless in memory":   {approval{Diskless: true}, disks(usedA), disks(usedA), ""},
+		"a disk was added":     {approval{}, disks(blankA), disks(cairnA, blankB), ""},
+		"only another disk":    {approval{}, disks(blankB), disks(usedA), "gone or was swapped"},
+		"another in its place": {approval{}, disks(blankA), disks(enroll.Disk{Path: "/dev/sda", Size: 500e9, Holds: "ntfs"}), "gone or was swapped"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, q := newCluster(t), till
+			c.approval.MAC, q.Disks = tillMAC, c.first
+			w.approve(controlapi.ApproveRequest{Approval: c.approval})
+			first := w.ask(q)
+			q.Disks = c.then
+			switch again := w.ask(q); {
+			case first.Document == "":
+				t.Errorf("first answer = %+v", first)
+			case c.refusal == "" && again != first:
+				t.Errorf("second answer = %+v; want %+v", again, first)
+			case c.refusal != "" && (again.Document != "" || !strings.Contains(again.Message, c.refusal)):
+				t.Errorf("second answer = %+v; want only the message %q", again, c.refusal)
+			}
+		})
+	}
+}
+
+func TestApprove(t *testing.T) {
+	type ask = controlapi.ApproveRequest
+	code := enroll.Code(till.Key())
+	for name, c := range map[string]struct {
+		q       ask
+		refusal string
+	}{
+		"code":                 {ask{Code: code}, ""},
+		"code as it is typed":  {ask{Code: strings.ToLower(strings.ReplaceAll(code, "-", ""))}, ""},
+		"MAC as Windows shows": {ask{Approval: approval{MAC: "52-54-00-00-00-07"}}, ""},
+		"nothing":              {ask{}, "no machine with the code"},
+		"half a code":          {ask{Code: code[:9]}, "no machine with the code"},
+		"another code":         {ask{Code: enroll.Code(twin.Key())}, "no machine with the code"},
+		"broadcast address":    {ask{Approval: approval{MAC: "ff:ff:ff:ff:ff:ff"}}, "no hardware address"},
+		"placeholder serial":   {ask{Approval: approval{Serial: "To Be Filled By O.E.M."}}, "many machines"},
+		"disk that it lacks":   {ask{Code: code, Approval: approval{Disk: "/dev/sdb"}}, "no disk /dev/sdb"},
+		"live node":            {ask{Code: code, Approval: approval{Replaces: "alive"}}, "is alive"},
+		"unknown node":         {ask{Code: code, Approval: approval{Replaces: "nobody"}}, "no node nobody"},
+		"promised name":        {ask{Code: code, Approval: approval{Hostname: "promised"}}, "is to become promised"},
+		"two names":            {ask{Code: code, Config: "hostname: a", Approval: approval{Hostname: "b"}}, "leave one out"},
+		"a token of its own":   {ask{Code: code, Config: "cairn: {server_url: 'https://a:6443', token: b}"}, "remove server_url"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newCluster(t)
+			w.approve(ask{Approval: approval{Serial: "PF1", Hostname: "promised"}})
+			w.ask(till)
+			_, err := w.Approve(t.Context(), c.q)
+			wantRefusal(t, err, c.refusal)
+			if a := w.ask(till); (a.Document != "") != (c.refusal == "") {
+				t.Errorf("then the machine is answered %+v", a)
+			}
+		})
+	}
+}
+
+func TestStrangersPushNoApprovalOut(t *testing.T) {
+	w := newCluster(t)
+	w.approve(controlapi.ApproveRequest{Approval: approval{MAC: tillMAC}})
+	for i := range mostWaiting + 5 {
+		w.ask(request("s", fmt.Sprintf("52:54:00:00:01:%02x", i), "", ""))
+	}
+	if all, err := w.list(t.Context()); err != nil || len(all) != mostWaiting+1 {
+		t.Errorf("%d Machines, %v; want %d", len(all), err, mostWaiting+1)
+	}
+	if a := w.ask(till); a.Document == "" {
+		t.Errorf("the approved machine is answered %+v", a)
+	}
+}
