@@ -17,6 +17,8 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/sweep"
 	"github.com/cairn-os/cairn/hack/vm"
+	"github.com/cairn-os/cairn/pkg/boot/imagefile"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
@@ -71,6 +73,8 @@ func TestVMInstall(t *testing.T) {
 	restart(t, m, stick, second.drive)
 	expect(t, m, `node stick`)
 	prints(t, m, "cairnctl install /dev/vda --yes 2>&1 || true", `no disk to install on`)
+	const older = `sed 's/"version": "[^"]*"/"version": "0.0.1"/' /usr/lib/cairn/release.json >/run/older.json; mount --bind /run/older.json /usr/lib/cairn/release.json; `
+	prints(t, m, older+"cairnctl install --yes 2>&1; umount /usr/lib/cairn/release.json", `nothing is changed: .* this system is the older 0.0.1`)
 	if out, err := m.Run(within(t, bootLimit), "cairnctl install --yes --then poweroff 2>&1"); err != nil {
 		t.Fatal(out, err)
 	}
@@ -80,6 +84,40 @@ func TestVMInstall(t *testing.T) {
 
 	t.Run("cuts on an empty disk", func(t *testing.T) { first.boot(t, 20, `installation incomplete|node till-1, slot a`) })
 	t.Run("cuts over Cairn", func(t *testing.T) { second.boot(t, 8, `node till-1, slot [ab] \(confirmed\)`) })
+}
+
+// TestVMInstallRefuses lets a silent USB drive find a disk with somebody's files, and then gives it erase: true.
+func TestVMInstallRefuses(t *testing.T) {
+	lane.Require(t, "vm")
+	lane.Long(t, "pkg/boot/install")
+	target := emptyDisk(t)
+	if out, err := exec.Command("mke2fs", "-q", "-t", "ext4", "-L", "photos", target, "64M").CombinedOutput(); err != nil {
+		t.Fatalf("mke2fs: %v\n%s", err, out)
+	}
+	before, err := os.Stat(target)
+	must(t, err)
+	m := vmWith(t, VMOptions{}, fmt.Sprintf(stickSeed, "till-5", "install: {silent: true, device: /dev/vdb}"))
+	m.o.Drive = slices.Concat(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), drive(target, "virtio-blk-pci"))
+	power(t, m)
+	const refusal = `/dev/vdb +5.0 GB is not blank.* photos ext4.*erase: true`
+	expect(t, m, refusal)
+	prints(t, m, "cairnctl status || true", `Cairn is not installed: .*`+refusal)
+	must(t, m.Kill())
+	if after, err := os.Stat(target); err != nil || !after.ModTime().Equal(before.ModTime()) {
+		t.Fatalf("the refused disk was written: %v", err)
+	}
+
+	// The boot of an installer must leave a backup alone, and the new disk must get it.
+	reseed(t, m, "config.yaml", fmt.Sprintf(stickSeed, "till-5", "install: {silent: true, erase: true, power_off: true}"))
+	files := map[string][]byte{"backup.age": []byte("a backup"), "backup.key": []byte("its key")}
+	must(t, imagefile.Seed(m.Disk(), files))
+	restart(t, m, m.o.Drive)
+	expect(t, m, `ALL OF /dev/vdb  5.0 GB WILL BE ERASED`, `Cairn is installed on /dev/vdb`)
+	for name, want := range files {
+		if got, err := imagefile.ReadFile(target, partition.System, "seed/"+name); err != nil || !slices.Equal(got, want) {
+			t.Errorf("the new disk's %s = %q, %v; want %q", name, got, err, want)
+		}
+	}
 }
 
 // TestVMInstallAsks starts a USB stick without configuration by UEFI, and answers on its console. One of the two other disks has

@@ -266,6 +266,13 @@ func TestServerURL(t *testing.T) {
 	}
 }
 
+func TestCommandLineInstall(t *testing.T) {
+	c, _, err := Merge([]Source{CommandLine(cmdline.Parse("cairn.install.silent=true cairn.install.erase=true"))})
+	if err != nil || !c.Cairn.Install.Silent || !c.Cairn.Install.Erase {
+		t.Errorf("Merge() = %+v, %v; want a silent installation that erases", c, err)
+	}
+}
+
 // FuzzCommandLine: whatever the kernel is told, the configuration is whole or there is none.
 func FuzzCommandLine(f *testing.F) {
 	f.Add("cairn.role=server k3os.k3s_args=server k3os.k3s_args=--node-label k3os.k3s_args=a=b cairn.labels.a=b")

@@ -146,9 +146,9 @@ const DataCD = "cdrom"
 type Install struct {
 	// Device is a whole disk, or ask. Default: the machine's only other disk. Example: /dev/sda
 	Device string `yaml:"device,omitempty" k3os:"" check:"device"`
-	// Silent asks no questions on the console. Example: true
+	// Silent asks no questions on the console. It takes only a disk that is blank or holds Cairn or k3OS. Example: true
 	Silent bool `yaml:"silent,omitempty" k3os:""`
-	// Erase also erases a disk that holds Cairn or k3OS, instead of keeping its data. Example: true
+	// Erase erases the disk whatever it holds: another system, or Cairn or k3OS with its data. Example: true
 	Erase bool `yaml:"erase,omitempty"`
 	// ConfigURL is where the installed machine's document comes from. Default: it gets the stick's.
 	// Example: https://example.com/till-07.yaml

@@ -52,11 +52,16 @@ func consoleServices(terminals []string, password bool, install config.Install) 
 	}
 	if len(install.Cluster) > 0 {
 		argv := []string{"/bin/sh", "-c", `exec cairnctl machines enroll "$@" >/dev/kmsg 2>&1`, "sh", install.ClusterCA}
-		return []supervise.Service{{Name: "enroll", Argv: append(argv, install.Cluster...), After: []string{"cairnd"}, Oneshot: true, ReadyTimeout: forever}}
+		return []supervise.Service{{Name: "enroll", Argv: append(argv, install.Cluster...), After: []string{"cairnd"}, Oneshot: true, Notify: true, ReadyTimeout: forever}}
 	}
 	if install.Silent {
-		then := map[bool]string{false: "reboot", true: "poweroff"}[install.PowerOff]
-		table = append(table, installer("install", ">/dev/kmsg 2>&1", "--yes", "--once", "--then", then))
+		then := "reboot"
+		if install.PowerOff {
+			then = "poweroff"
+		}
+		silent := installer("install", ">/dev/kmsg 2>&1", "--yes", "--once", "--then", then)
+		silent.Notify = true // the status says why it refuses
+		table = append(table, silent)
 	}
 	for _, tty := range terminals {
 		switch {

@@ -1,20 +1,14 @@
 package install
 
 import (
-	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
-	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
-	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 )
 
@@ -23,6 +17,7 @@ type Content string
 
 // The contents that an installation tells apart.
 const (
+	Blank Content = "blank" // nothing, or only what an interrupted installation wrote
 	Cairn Content = "Cairn"
 	K3OS  Content = "k3OS"
 	Other Content = "other"
@@ -36,6 +31,7 @@ type Disk struct {
 	Holds      Content  `json:"holds"`
 	Partitions []string `json:"partitions,omitempty"` // a line for a person about each
 
+	starts    bool     // it holds a Cairn with a system in one of its slots
 	k3osState string   // the device of K3OS_STATE; "" also if a takeover has erased it and was interrupted
 	others    []string // partitions that are not k3OS's
 }
@@ -58,25 +54,27 @@ func (d Disk) String() string {
 
 // Summary says in a few words what the disk holds, and returns "" if it is blank.
 func (d Disk) Summary() string {
-	if d.Holds != Other {
-		return string(d.Holds)
+	switch d.Holds {
+	case Blank:
+		return ""
+	case Other:
+		return cmp.Or(strings.Join(d.Partitions, ", "), "unknown data")
 	}
-	if len(d.Partitions) > 0 || erasing(d) {
-		return strings.Join(d.Partitions, ", ")
-	}
-	if f, err := os.Open(d.Path()); err == nil {
-		defer f.Close()
-		if content, _ := blockdev.Probe(f); content == blockdev.Blank {
-			return ""
-		}
-	}
-	return "unknown data"
+	return string(d.Holds)
 }
 
 func gigabytes(n int64) string { return fmt.Sprintf("%.1f GB", float64(n)/1e9) }
 
 // noDisk matches devices of the kernel that look like disks: CD drives, floppies, and the boot areas of an eMMC.
 var noDisk = regexp.MustCompile(`^(sr|fd|mtdblock)[0-9]|(boot[0-9]|rpmb)$`)
+
+// isTarget reports whether device is a whole disk with a medium, and not the one that the system runs from.
+func (s *System) isTarget(device blockdev.Device) bool {
+	if device.Number != 0 || device.Virtual || noDisk.MatchString(device.Name) {
+		return false
+	}
+	return device.Size > 0 && device.Name != s.disk
+}
 
 // Disks lists the machine's disks, without the one that the system runs from.
 func (s *System) Disks() ([]Disk, error) {
@@ -86,87 +84,23 @@ func (s *System) Disks() ([]Disk, error) {
 	}
 	var all []Disk
 	for _, device := range devices {
-		if device.Number != 0 || device.Virtual || device.Size == 0 || device.Name == s.disk || noDisk.MatchString(device.Name) {
+		if !s.isTarget(device) {
 			continue
 		}
 		attribute := func(name string) string {
 			text, _ := os.ReadFile(filepath.Join("/sys/block", device.Name, "device", name)) // each bus has another one
 			return strings.TrimSpace(string(text))
 		}
-		d := Disk{Name: device.Name, Model: cmp.Or(attribute("model"), attribute("name")), Size: device.Size, Holds: Other}
+		d := Disk{Name: device.Name, Model: cmp.Or(attribute("model"), attribute("name")), Size: device.Size}
+		var volumes []volume
 		for _, p := range devices {
-			if p.Disk != d.Name {
-				continue
-			}
-			found := fileSystem(p)
-			if strings.Contains(found, "K3OS_STATE") {
-				d.Holds, d.k3osState = K3OS, p.Path()
-			} else if p.Number != 0 && p.Size > 64*mib && !strings.Contains(found, "K3OS_GRUB") {
-				d.others = append(d.others, p.Path())
-			}
-			if p.Number != 0 || found != "" {
-				d.Partitions = append(d.Partitions, strings.Join(strings.Fields(p.Name+" "+gigabytes(p.Size)+" "+p.PartName+" "+found), " "))
+			if p.Disk == d.Name {
+				volumes = append(volumes, identify(p, p.Path()))
 			}
 		}
-		if table, err := blockdev.ReadDisk(d.Name); err == nil && has(table, partition.Data) || err != nil && !erasing(d) && s.mayHoldData(d) {
-			d.Holds = Cairn
-		}
-		if exists(copyOf(d)) && !s.starts(d) {
-			if d.Holds = K3OS; erasing(d) { // the kernel may still know the old partitions
-				d.k3osState = ""
-			}
-		}
-		all = append(all, d)
+		all = append(all, s.inspect(d, d.Path(), volumes))
 	}
 	return all, nil
-}
-
-// starts reports whether d holds a Cairn with a system in one of its slots.
-func (s *System) starts(d Disk) bool {
-	f, err := os.Open(d.Path())
-	if err != nil {
-		return true // nobody can tell
-	}
-	defer f.Close()
-	w := writer{system: s, to: f}
-	return d.Holds == Cairn && (w.holdsSystem(slot.A) || w.holdsSystem(slot.B))
-}
-
-// erasing reports whether an installation has begun to erase d.
-func erasing(d Disk) bool {
-	f, err := os.Open(d.Path())
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	code := make([]byte, 440)
-	_, err = f.ReadAt(code, 0)
-	return err == nil && bytes.Equal(code, incomplete()[:len(code)])
-}
-
-// mayHoldData is for a disk whose partition table cannot be read. It must not be erased unasked if Cairn's data is in its
-// place, or if nobody can tell.
-func (s *System) mayHoldData(d Disk) bool {
-	f, err := os.Open(d.Path())
-	if err != nil {
-		return true
-	}
-	defer f.Close()
-	data, _ := partition.Find(s.table, partition.Data)
-	label, err := blockdev.Ext4Label(io.NewSectionReader(f, data.Start, data.Size))
-	return label == partition.Data || err != nil && !errors.Is(err, io.EOF)
-}
-
-var blkidField = regexp.MustCompile(`\b(?:TYPE|LABEL)="([ -!#-~]*)"`)
-
-// fileSystem returns label and type of what a device holds, or "" if blkid(8) knows neither.
-func fileSystem(d blockdev.Device) string {
-	out, _ := exec.Command("/usr/sbin/blkid", d.Path()).Output()
-	var words []string
-	for _, m := range blkidField.FindAllSubmatch(out, -1) {
-		words = append(words, string(m[1]))
-	}
-	return strings.Join(words, " ")
 }
 
 func has(t *blockdev.Table, name string) bool {

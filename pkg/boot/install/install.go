@@ -4,6 +4,8 @@
 // slot state ends the installation: after a power cut the old system starts. Any other disk is erased, and gets a partition
 // table, GRUB and an empty data partition first. After a power cut it says "installation incomplete". A disk of k3OS is erased,
 // too, but gets its data back: see takeover.go.
+//
+// inspect.go finds out what a disk holds, and plan.go decides whether it may be erased.
 package install
 
 import (
@@ -36,6 +38,9 @@ type System struct {
 	table []partition.Partition
 	seed  []byte // its document; nil if it has none
 	stamp string // tells this stick with this release and this seed from all others
+
+	backup    bool   // its seed has a backup, which an erased disk gets with the rest of the seed
+	takeovers string // the folder for copies of k3OS's data
 }
 
 // Running returns the system that runs. It refuses one whose upgrade is on trial.
@@ -65,6 +70,7 @@ func Running() (*System, error) {
 		return nil, err
 	}
 	s := &System{disk: disk, slot: slot.Slot(name), root: fmt.Sprintf("/dev/dm-%d", unix.Minor(root.Dev)), table: partition.Table(has(own, partition.BIOS))}
+	s.takeovers, s.backup = takeoverDir, exists(filepath.Join(bootloader.Mount, partition.SeedBackup))
 	if seeds := sources.Seeds(bootloader.Mount); len(seeds) > 0 {
 		if s.seed, err = os.ReadFile(seeds[0]); err != nil {
 			return nil, err
@@ -84,8 +90,9 @@ func (s *System) HasSeed() bool { return s.seed != nil }
 
 // Options say how to install.
 type Options struct {
-	Erase  bool   // also a disk that holds Cairn or k3OS
-	Config []byte // becomes seed/config.yaml; nil: the disk keeps its own, or gets the system's
+	Erase      bool   // whatever the disk holds, also Cairn or k3OS
+	Unattended bool   // nobody has confirmed this disk, so it must be blank or hold Cairn or k3OS
+	Config     []byte // becomes seed/config.yaml; nil: the disk keeps its own, or gets the system's
 	// Progress gets a line for each step, and every few seconds of a long one.
 	Progress func(string)
 }
@@ -95,38 +102,52 @@ func (s *System) Install(ctx context.Context, d Disk, o Options) (err error) {
 	if err := s.Fits(d); err != nil {
 		return err
 	}
+	action, err := s.Plan(d, o)
+	if err != nil {
+		return fmt.Errorf("nothing is changed: %w", err)
+	}
 	w, err := s.open(d, o.Progress)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, w.close()) }()
-	takes := d.Holds == K3OS && !o.Erase
-	if takes {
-		err = s.saveK3OS(ctx, d, o)
-	} else if !o.Erase {
-		err = s.unfinishedTakeover(d)
+	if action == TakeOver {
+		if err := s.saveK3OS(ctx, d, o); err != nil {
+			return fmt.Errorf("nothing is changed: %w", err)
+		}
 	}
-	if err != nil {
-		return fmt.Errorf("nothing is changed: %w", err)
+	if s.backup && action == Keep && d.starts {
+		o.Progress("warning: the disk keeps its data, and does not get the backup of this USB drive; --erase replaces the data by it")
 	}
-	if d.Holds == Cairn && !o.Erase {
-		err = w.repair()
-	} else if err = w.erase(ctx); err == nil && takes {
-		err = w.carry(ctx, ".", copyOf(d), "k3OS's data")
-	}
-	if archives, _ := os.ReadDir(imagesDir); err == nil && len(archives) > 0 && !w.holdsSystem(slot.A) && !w.holdsSystem(slot.B) {
-		err = w.carry(ctx, strings.TrimPrefix(imagesDir, "/var"), imagesDir, "container images")
-	}
-	if err == nil {
-		err = withSystem(d, 0, func(dir string) error { return s.fill(ctx, w, dir, o) })
-	}
-	if err != nil {
+	if err := s.write(ctx, w, action, o); err != nil {
 		return fmt.Errorf("installation incomplete: %w", err)
 	}
-	if takes {
-		return errors.Join(os.RemoveAll(Backup), os.Rename(copyOf(d), Backup), atomicfile.SyncDir(takeoverDir))
+	if action == TakeOver {
+		return errors.Join(os.RemoveAll(s.lastCopy()), os.Rename(s.copyOf(d), s.lastCopy()), atomicfile.SyncDir(s.takeovers))
 	}
 	return nil
+}
+
+// write does all that changes the disk.
+func (s *System) write(ctx context.Context, w *writer, action Action, o Options) (err error) {
+	if action == Keep {
+		err = w.repair()
+	} else {
+		err = w.erase(ctx)
+	}
+	if err == nil && action == TakeOver {
+		err = w.carry(ctx, ".", s.copyOf(w.disk), "k3OS's data")
+	}
+	if err != nil {
+		return err
+	}
+	archives, _ := os.ReadDir(imagesDir) // most systems have none
+	if isNew := !w.holdsSystem(slot.A) && !w.holdsSystem(slot.B); isNew && len(archives) > 0 {
+		if err := w.carry(ctx, strings.TrimPrefix(imagesDir, "/var"), imagesDir, "container images"); err != nil {
+			return err
+		}
+	}
+	return withSystem(w.disk, 0, func(dir string) error { return s.fill(ctx, w, dir, o) })
 }
 
 // imagesDir has the stick's container images that its seed has no room for.
@@ -182,9 +203,31 @@ func (s *System) Installed(d Disk) bool {
 	}) == nil
 }
 
+// WithRoot mounts the root of d's confirmed slot read-only while use runs. It fails if d holds no Cairn that starts.
+func (d Disk) WithRoot(use func(dir string) error) error {
+	if !d.starts {
+		return fmt.Errorf("%s holds no system of Cairn", d.Path())
+	}
+	name := partition.RootA
+	if err := withSystem(d, unix.MS_RDONLY, func(dir string) error {
+		state, err := bootloader.New(bootloader.Dir{Path: dir}).Read()
+		if state.Confirmed == slot.B {
+			name = partition.RootB
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	root, err := d.partition(name)
+	if err != nil {
+		return err
+	}
+	return withMounted(root.Path(), "erofs", unix.MS_RDONLY, use)
+}
+
 // Unfinished reports whether an installation on d was interrupted after it had written a seed that holds mark.
 func (s *System) Unfinished(d Disk, mark string) bool {
-	return d.Holds == Cairn && !s.starts(d) && withSystem(d, unix.MS_RDONLY, func(dir string) error {
+	return d.Holds == Cairn && !d.starts && withSystem(d, unix.MS_RDONLY, func(dir string) error {
 		if seed, _ := os.ReadFile(dir + "/seed/config.yaml"); !strings.Contains(string(seed), mark) {
 			return errors.New("another seed")
 		}

@@ -17,7 +17,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
@@ -34,7 +33,7 @@ const (
 )
 
 // copyOf returns the folder for the copy of d. It knows the disk by its serial number, or else by its place in this machine.
-func copyOf(d Disk) string {
+func (s *System) copyOf(d Disk) string {
 	read := func(patterns ...string) (text string) {
 		for _, pattern := range patterns {
 			paths, _ := filepath.Glob(pattern) // the patterns are right
@@ -48,16 +47,7 @@ func copyOf(d Disk) string {
 	disk := "/sys/block/" + d.Name
 	mark := cmp.Or(read(disk+"/wwid", disk+"/serial", disk+"/device/wwid", disk+"/device/cid"),
 		d.Name+read("/sys/class/dmi/id/product_uuid", "/sys/class/net/eth0/address"))
-	return fmt.Sprintf("%s/disk-%.8x", takeoverDir, sha256.Sum256(fmt.Append(nil, mark, d.Size, d.Model)))
-}
-
-// unfinishedTakeover returns an error if a takeover was interrupted, and d might be its disk.
-func (s *System) unfinishedTakeover(d Disk) error {
-	copies, _ := filepath.Glob(takeoverDir + "/disk-????????????????") // the pattern is right
-	if len(copies) == 0 || s.starts(d) {
-		return nil
-	}
-	return fmt.Errorf("%s holds the only copy of a k3OS disk, whose takeover was interrupted; finish that first, or give --erase", copies[0])
+	return fmt.Sprintf("%s/disk-%.8x", s.takeovers, sha256.Sum256(fmt.Append(nil, mark, d.Size, d.Model)))
 }
 
 func exists(path string) bool {
@@ -68,43 +58,43 @@ func exists(path string) bool {
 // takeover builds Cairn's /var from the partition K3OS_STATE.
 type takeover struct {
 	from, to string // where the partition is mounted, and the new /var
+	seed     []byte // the new disk's; it comes before k3OS's config files
+	own      bool   // the machine keeps k3OS's config files
 	progress func(string)
 }
 
 // saveK3OS copies what d shall keep to the stick, unless an earlier installation has done so and erased d.
-func (s *System) saveK3OS(ctx context.Context, d Disk, o Options) (err error) {
+func (s *System) saveK3OS(ctx context.Context, d Disk, o Options) error {
 	if d.k3osState == "" {
 		o.Progress("continue with the copy of k3OS's data on this stick")
 		return nil
 	}
-	if live.Is(s.disk) {
-		return errors.New("a takeover keeps k3OS's data on a stick meanwhile, and this system runs from memory; start from a stick")
+	return withMounted(d.k3osState, "ext4", unix.MS_RDONLY, func(dir string) error { return s.copyState(ctx, d, dir, o) })
+}
+
+// copyState makes the copy of d, whose K3OS_STATE is mounted at dir.
+func (s *System) copyState(ctx context.Context, d Disk, dir string, o Options) error {
+	t := takeover{from: dir, to: s.copyOf(d) + ".new", seed: s.seed, own: true, progress: o.Progress}
+	if o.Config != nil {
+		t.seed, t.own = o.Config, false
 	}
-	if len(d.others) > 0 {
-		return fmt.Errorf("a takeover keeps only K3OS_STATE, and would erase %s; save what is there and delete the partition", strings.Join(d.others, " and "))
-	}
-	t := takeover{to: copyOf(d) + ".new", progress: o.Progress}
-	if err := errors.Join(os.RemoveAll(Backup), os.RemoveAll(t.to), os.MkdirAll(t.to+"/lib/cairn/config.d", 0o755)); err != nil {
+	if err := errors.Join(os.RemoveAll(t.to), os.MkdirAll(t.to+"/lib/cairn/config.d", 0o755)); err != nil {
 		return err
 	}
 	defer os.RemoveAll(t.to)
-	seed := s.seed
-	if o.Config != nil {
-		seed = o.Config
+	if err := t.check(); err != nil {
+		return err
 	}
-	if err := withMounted(d.k3osState, "ext4", unix.MS_RDONLY, func(dir string) error {
-		t.from = dir
-		if err := t.checkLinks(); err != nil {
-			return err
-		}
-		if err := t.documents(seed, o.Config == nil); err != nil {
-			return err
-		}
-		if err := t.objects(ctx); err != nil {
-			return err
-		}
-		return t.files(ctx)
-	}); err != nil {
+	if err := t.documents(); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(s.lastCopy()); err != nil { // for its room, and only now that the checks have passed
+		return err
+	}
+	if err := t.objects(ctx); err != nil {
+		return err
+	}
+	if err := t.files(ctx); err != nil {
 		return err
 	}
 	data, _ := partition.Find(s.table, partition.Data)
@@ -112,8 +102,11 @@ func (s *System) saveK3OS(ctx context.Context, d Disk, o Options) (err error) {
 		return fmt.Errorf("k3OS's data has %s, and beside Cairn the disk has room for %s", gigabytes(used), gigabytes(room))
 	}
 	unix.Sync()
-	return errors.Join(os.RemoveAll(copyOf(d)), os.Rename(t.to, copyOf(d)), atomicfile.SyncDir(takeoverDir))
+	return errors.Join(os.RemoveAll(s.copyOf(d)), os.Rename(t.to, s.copyOf(d)), atomicfile.SyncDir(s.takeovers))
 }
+
+// lastCopy returns the folder that keeps the copy of the last finished takeover: Backup on a machine.
+func (s *System) lastCopy() string { return filepath.Join(s.takeovers, filepath.Base(Backup)) }
 
 // Folders of k3OS, below K3OS_STATE.
 const (
@@ -122,8 +115,11 @@ const (
 	k3sDir  = k3osVar + "/lib/rancher/k3s"
 )
 
-// checkLinks refuses symbolic links in the place of folders that must be kept. They may lead anywhere.
-func (t takeover) checkLinks() error {
+// check refuses a cluster in etcd, and symbolic links in the place of folders that must be kept. They may lead anywhere.
+func (t takeover) check() error {
+	if exists(filepath.Join(t.from, k3sDir, "server/db/etcd/member")) {
+		return errors.New("k3s keeps this cluster in etcd, and a takeover reads only SQLite; save your manifests and volumes, then give --erase")
+	}
 	for _, dir := range []string{k3osDir, k3sDir + "/storage", k3sDir + "/server/db", k3sDir + "/server/manifests"} {
 		for ; dir != "."; dir = filepath.Dir(dir) {
 			if target, err := os.Readlink(filepath.Join(t.from, dir)); err == nil {
@@ -134,36 +130,56 @@ func (t takeover) checkLinks() error {
 	return nil
 }
 
-// documents gives the machine its name, and with own also the documents of k3OS, in their order. seed is the document before them.
-func (t takeover) documents(seed []byte, own bool) error {
+// readDocuments returns the config files of k3OS, in their order.
+func (t takeover) readDocuments() (found []config.Source, err error) {
 	paths, _ := filepath.Glob(filepath.Join(t.from, k3osDir, "config.d/*")) // the pattern is right
-	var found []config.Source
 	for _, path := range slices.Concat([]string{t.from + "/k3os/system/config.yaml", filepath.Join(t.from, k3osDir, "config.yaml")}, paths) {
 		if s, err := config.ReadSource(path); err == nil {
 			found = append(found, config.Source{Name: "k3OS's " + strings.TrimPrefix(path, t.from), Data: s.Data})
 		} else if !errors.Is(err, fs.ErrNotExist) {
-			return err
+			return nil, err
 		}
 	}
-	// Volumes are bound to the node's name. And k3s let pods do anything.
-	drawn, _ := os.ReadFile(filepath.Join(t.from, k3osDir, "hostname")) // only without a configured name
+	return found, nil
+}
+
+// nodeName returns the name that k3OS's node has, to which its volumes are bound. old is k3OS's configuration, and next the new one.
+func (t takeover) nodeName(old, next *config.Config) (string, error) {
+	nameless := old.Cairn.Cluster.UniqueName && next.Hostname == ""
+	if next.Cairn.Cluster.UniqueName || nameless {
+		return "", errors.New("with unique_name or --with-node-id the node would get a new name, and lose its volumes; give its present name as hostname instead")
+	}
+	if old.Cairn.Cluster.UniqueName { // only the owner knows the name with its ID
+		return next.Hostname, nil
+	}
+	generated, _ := os.ReadFile(filepath.Join(t.from, k3osDir, "hostname")) // only without a configured name
+	return cmp.Or(old.Hostname, strings.TrimSpace(string(generated))), nil
+}
+
+// documents gives the machine its name, and the config files of k3OS if it keeps them.
+func (t takeover) documents() error {
+	found, err := t.readDocuments()
+	if err != nil {
+		return err
+	}
 	old := config.Salvage(found)
-	kept := &config.Config{Hostname: cmp.Or(old.Hostname, strings.TrimSpace(string(drawn)))}
-	if !own {
+	if !t.own {
 		found = nil
 	}
-	all := append([]config.Source{{Name: "the stick's document", Data: seed}}, found...)
+	all := append([]config.Source{{Name: "the stick's document", Data: t.seed}}, found...)
 	c := config.Salvage(all)
-	if own && (c.EffectiveRole() != old.EffectiveRole() || c.Cairn.ServerURL != old.Cairn.ServerURL) {
+	samePlace := c.EffectiveRole() == old.EffectiveRole() && c.Cairn.ServerURL == old.Cairn.ServerURL
+	if t.own && !samePlace {
 		return errors.New("the stick's document would give the machine another role or server_url; use a stick without those keys, or --config")
 	}
-	if own && seed != nil {
+	if t.own && t.seed != nil {
 		t.progress("the stick's document fills in what those of k3OS leave open")
 	}
-	if c.Cairn.Cluster.UniqueName {
-		return errors.New("with unique_name or --with-node-id the node would get a new name, and lose its volumes; give its present name as hostname instead")
+	kept := &config.Config{}
+	if kept.Hostname, err = t.nodeName(old, c); err != nil {
+		return err
 	}
-	if c.EffectiveRole() == config.RoleServer && c.Cairn.Cluster.PodSecurity == "" {
+	if c.EffectiveRole() == config.RoleServer && c.Cairn.Cluster.PodSecurity == "" { // k3s let pods do anything
 		kept.Cairn.Cluster.PodSecurity = "privileged"
 	}
 	text, err := kept.Marshal()
@@ -192,9 +208,6 @@ func (t takeover) documents(seed []byte, own bool) error {
 // objects makes a store from the database of a server.
 func (t takeover) objects(ctx context.Context) error {
 	db := filepath.Join(t.from, k3sDir, "server/db")
-	if exists(db + "/etcd/member") {
-		return errors.New("k3s keeps this cluster in etcd, and a takeover reads only SQLite; save your manifests and volumes, then give --erase")
-	}
 	if !exists(db + "/state.db") {
 		return nil
 	}
@@ -220,6 +233,18 @@ var notKept = strings.Fields(`.base .root bin boot dev etc k3os lib lib64 lost+f
 var k3sManifests = strings.Fields(`ccm.yaml coredns.yaml local-storage.yaml metrics-server rolebindings.yaml runtimes.yaml traefik.yaml
 	system-upgrade-controller.yaml system-upgrade-plans`)
 
+// placeInVar returns where a folder of k3OS's root goes below Cairn's /var.
+func placeInVar(name string) string {
+	if name == "home" || name == "opt" { // Cairn keeps them there
+		return name
+	}
+	to, inVar := strings.CutPrefix(name, "var/")
+	if inVar && !slices.Contains([]string{"home", "opt", "k3os", "lib/cairn"}, to) {
+		return to
+	}
+	return "k3os/" + name // Cairn's root is read-only, or Cairn uses that path
+}
+
 // files copies volumes, manifests, and the folders in which owners keep files.
 func (t takeover) files(ctx context.Context) error {
 	places := [][2]string{
@@ -229,16 +254,13 @@ func (t takeover) files(ctx context.Context) error {
 	for _, pattern := range []string{"*", "var/*", "var/lib/*", "var/lib/rancher/*"} {
 		names, _ := fs.Glob(os.DirFS(t.from+"/k3os/data"), pattern) // the pattern is right
 		for _, name := range slices.DeleteFunc(names, func(name string) bool { return slices.Contains(notKept, name) }) {
-			to, inVar := strings.CutPrefix(name, "var/")
-			if name != "home" && name != "opt" && (!inVar || slices.Contains([]string{"home", "opt", "k3os", "lib/cairn"}, to)) {
-				to = "k3os/" + name // Cairn's root is read-only, or Cairn uses that path
-			}
-			places = append(places, [2]string{"k3os/data/" + name, to})
+			places = append(places, [2]string{"k3os/data/" + name, placeInVar(name)})
 		}
 	}
 	for _, p := range places {
 		from, shown := filepath.Join(t.from, p[0]), strings.TrimPrefix(p[0], "k3os/data")
-		if entries, err := os.ReadDir(from); !exists(from) || err == nil && len(entries) == 0 {
+		entries, err := os.ReadDir(from)
+		if empty := err == nil && len(entries) == 0; empty || !exists(from) {
 			continue
 		}
 		if strings.HasPrefix(p[1], "k3os/") {

@@ -191,15 +191,14 @@ func (w *writer) writeSelector(ctx context.Context) error {
 
 // writeBootSector copies the code for a BIOS, and the MBR's entries if they are those for a Raspberry Pi.
 func (w *writer) writeBootSector() error {
-	const code, entries, protective = 440, 446, 0xee
 	own := make([]byte, 512)
 	if _, err := w.from.ReadAt(own, 0); err != nil {
 		return err
 	}
-	if own[entries+4] != protective && w.sector == 512 {
+	if own[mbrEntries+4] != mbrProtective && w.sector == 512 {
 		return w.put(own, 0)
 	}
-	return w.put(own[:code], 0)
+	return w.put(own[:mbrCode], 0)
 }
 
 // holdsSystem reports whether a slot may boot. An installation or upgrade that was cut leaves the start of its boot partition blank.

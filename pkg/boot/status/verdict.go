@@ -44,7 +44,7 @@ func (s Status) judge() Verdict {
 	case c != nil && c.Idle == IdleWrong:
 		return Verdict{Problem: "the configuration is wrong, so this machine joins no cluster", Advice: "Correct what stands below, as `cairnctl help config` says."}
 	case c != nil && c.Idle == IdleInstaller:
-		return Verdict{Problem: "this system installs Cairn, and is no node", Advice: "See its console, or `cairnctl help install`."}
+		return s.judgeInstaller()
 	case c != nil && c.Idle == IdleRestore:
 		return s.judgeSeedBackup()
 	case c != nil && c.OldNetwork:
@@ -88,6 +88,16 @@ func (s Status) judgeSeedBackup() Verdict {
 		}
 	}
 	return Verdict{Problem: "this machine restores the backup beside its seed", Advice: "It reboots by itself."}
+}
+
+// judgeInstaller is the verdict on a system that installs Cairn. The installer's message says why it gave up.
+func (s Status) judgeInstaller() Verdict {
+	for _, p := range s.Processes {
+		if installs := p.Name == "install" || p.Name == "enroll"; installs && p.Message != "" {
+			return Verdict{Problem: "Cairn is not installed: " + p.Message, Advice: "See `cairnctl help install`."}
+		}
+	}
+	return Verdict{Problem: "this system installs Cairn, and is no node", Advice: "See its console, or `cairnctl help install`."}
 }
 
 // problem says what is wrong with a process and what to do; "" if nothing is. The states are those of package supervise.

@@ -23,6 +23,9 @@ func TestVerdict(t *testing.T) {
 		"Not well for 1s: control ended: exit status 1. Init starts it again. See `cairnctl logs control`.": {
 			UptimeS: 200, Processes: []Process{{Name: "control", State: "backoff", SinceS: 199, LastExit: "exit status 1"}},
 		},
+		"Not well: Cairn is not installed: /dev/sda is not blank. See `cairnctl help install`.": {
+			Config: &Config{Idle: IdleInstaller}, Processes: []Process{ready("cairnd"), {Name: "install", State: "backoff", Message: "/dev/sda is not blank"}},
+		},
 		"Not well for 2d: sshd was stopped. Start it with `cairnctl start sshd`.": {
 			UptimeS: 180000, Processes: []Process{{Name: "sshd", State: "stopped", SinceS: 100}},
 		},

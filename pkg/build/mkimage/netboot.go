@@ -34,6 +34,9 @@ func netbootCommand() *cobra.Command {
 			if c.Cairn.Token != "" {
 				cmd.PrintErrln("warning: every device on the network can read the token in cairn.ipxe")
 			}
+			if c.Cairn.Install.Silent && c.Cairn.Install.Erase {
+				cmd.PrintErrln("warning: every machine that starts from this server has its disk erased, whatever it holds")
+			}
 			return forTargets(cmd.Context(), args, o, func(b *image.Builder) error {
 				built, err := b.Image(cmd.Context(), false)
 				dir := filepath.Join(b.Dir(), "netboot")

@@ -45,7 +45,7 @@ func enrollCommand(n node) *cobra.Command {
 			}
 			next, err := enrollMachine(cmd, system, args[0], args[1:])
 			if err != nil {
-				return err
+				return reportToInit(err)
 			}
 			return initctl.Client{Path: n.init}.Do(cmd.Context(), initctl.Request{Verb: next})
 		},
@@ -177,12 +177,25 @@ func waitingScreen(q enroll.Request, address, message string) string {
 		for y := -border; y < code.Size+border; y += 2 { // light on dark, two rows to a line
 			text += "    "
 			for x := -border; x < code.Size+border; x++ {
-				text += map[[2]bool]string{{false, false}: "█", {false, true}: "▀", {true, false}: "▄", {true, true}: " "}[[2]bool{code.Black(x, y), code.Black(x, y+1)}]
+				text += halfBlocks(!code.Black(x, y), !code.Black(x, y+1))
 			}
 			text += "\n"
 		}
 	}
 	return text + printableLines(message)
+}
+
+// halfBlocks returns the character whose upper and lower half are lit as told.
+func halfBlocks(upper, lower bool) string {
+	switch {
+	case upper && lower:
+		return "█"
+	case upper:
+		return "▀"
+	case lower:
+		return "▄"
+	}
+	return " "
 }
 
 func printableLines(text string) string {

@@ -17,11 +17,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/install"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
 const installLong = `Put the Cairn that runs from a stick on a disk of this machine. The command says what it will erase, and asks.
@@ -29,7 +31,10 @@ const installLong = `Put the Cairn that runs from a stick on a disk of this mach
 A disk that holds Cairn gets this system, and keeps its data and its configuration. A disk that holds k3OS is taken over
 with its volumes and its cluster. Any other disk is erased, and gets the stick's seed.
 
-Without DISK the command lists the disks and asks; with --yes it takes the machine's only other disk.`
+Without DISK the command lists the disks and asks; with --yes it takes the machine's only other disk.
+
+With --yes it takes only a disk that is blank or holds Cairn or k3OS; any other needs --erase. It also refuses to give
+Cairn's data an older release, or one that skips a minor version of Kubernetes.`
 
 // installer is one run of "cairnctl install".
 type installer struct {
@@ -47,32 +52,44 @@ func installCommand(n node) *cobra.Command {
 	}
 	i := &installer{cmd: cmd}
 	cmd.Flags().BoolVar(&i.yes, "yes", false, "don't ask")
-	cmd.Flags().BoolVar(&i.erase, "erase", false, "also erase a disk that holds Cairn or k3OS, with its data")
+	cmd.Flags().BoolVar(&i.erase, "erase", false, "erase the disk whatever it holds, also Cairn or k3OS with its data")
 	cmd.Flags().BoolVar(&i.once, "once", false, "do nothing if this stick has installed itself on the disk before")
 	cmd.Flags().StringVar(&i.config, "config", "", "the installed machine's configuration: a file, a URL, or github:NAME for only that account's keys")
 	cmd.Flags().StringVar(&i.then, "then", "", "reboot or poweroff, when the installation is complete")
 	choices(cmd, "then", "reboot", "poweroff")
-	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
+	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		if !slices.Contains([]string{"", "reboot", "poweroff"}, i.then) {
 			return usageError{fmt.Errorf("--then is reboot or poweroff, not %q", i.then)}
 		}
-		if i.system, err = install.Running(); err != nil {
-			return err
-		}
-		d, err := i.choose(args)
-		if err != nil {
-			return err
-		}
-		if i.once && i.system.Installed(d) {
-			i.say("Cairn is installed on %s already. Take the stick out, and start the machine again.", d.Path())
-			return nil
-		}
-		if err := i.run(d); err != nil || i.then == "" {
-			return err
-		}
-		return n.do(cmd.Context(), initctl.Request{Verb: initctl.Verb(i.then)})
+		return reportToInit(i.install(n, args))
 	}
 	return cmd
+}
+
+// reportToInit returns err. If init runs this command, it also shows err in the status.
+func reportToInit(err error) error {
+	if err != nil {
+		_, _ = daemon.SdNotify(false, "STATUS="+strings.Join(strings.Fields(err.Error()), " ")) // the console has it, too
+	}
+	return err
+}
+
+func (i *installer) install(n node, args []string) (err error) {
+	if i.system, err = install.Running(); err != nil {
+		return err
+	}
+	d, err := i.choose(args)
+	if err != nil {
+		return err
+	}
+	if i.once && i.system.Installed(d) {
+		i.say("Cairn is installed on %s already. Take the stick out, and start the machine again.", d.Path())
+		return nil
+	}
+	if err := i.run(d); err != nil || i.then == "" {
+		return err
+	}
+	return n.do(i.cmd.Context(), initctl.Request{Verb: initctl.Verb(i.then)})
 }
 
 func (i *installer) say(format string, args ...any) {
@@ -123,9 +140,17 @@ func (i *installer) run(d install.Disk) (err error) {
 	if err := i.system.Fits(d); err != nil {
 		return err
 	}
-	keeps := d.Holds == install.Cairn && !i.erase
-	takes := d.Holds == install.K3OS && !i.erase
-	if i.config == "" && !i.yes && !keeps && !takes && !i.system.HasSeed() {
+	o := install.Options{Erase: i.erase, Unattended: i.yes, Progress: func(line string) { i.say("install: %s", line) }}
+	action, err := i.system.Plan(d, o)
+	if err == nil && action == install.Keep {
+		err = i.checkRelease(d)
+	}
+	if err != nil {
+		return fmt.Errorf("nothing is changed: %w", err)
+	}
+	keeps, takes := action == install.Keep, action == install.TakeOver
+	unconfigured := i.config == "" && !i.system.HasSeed()
+	if action == install.Erase && unconfigured && !i.yes {
 		if i.config, err = ask(i.cmd, "This stick has no configuration. Give github:NAME, gitlab:NAME, or the URL of a config.yaml: "); err != nil {
 			return err
 		}
@@ -133,7 +158,6 @@ func (i *installer) run(d install.Disk) (err error) {
 			i.say("Without a configuration nobody can log in to the installed machine.")
 		}
 	}
-	o := install.Options{Erase: i.erase, Progress: func(line string) { i.say("install: %s", line) }}
 	if i.config != "" {
 		if o.Config, err = i.document(); err != nil {
 			return err
@@ -148,7 +172,7 @@ func (i *installer) run(d install.Disk) (err error) {
 		i.say("%s holds k3OS. Cairn replaces it, and keeps its volumes, its cluster's objects and its configuration. It does not "+
 			"keep container images and logs. See `cairnctl help k3os`.", d)
 	default:
-		i.say("ALL OF %s WILL BE ERASED:\n  %s", d, cmp.Or(strings.Join(d.Partitions, "\n  "), "it has no partitions"))
+		i.say("ALL OF %s WILL BE ERASED:\n  %s", d, cmp.Or(strings.Join(d.Partitions, "\n  "), d.Summary(), "it is blank"))
 	}
 	if err := confirm(i.cmd, i.yes, d.Name); err != nil {
 		return err
@@ -162,6 +186,41 @@ func (i *installer) run(d install.Disk) (err error) {
 	}
 	i.say("Cairn is installed on %s. Take the stick out when the machine is off, or let it start from that disk.", d.Path())
 	return nil
+}
+
+// checkRelease compares this system with the one on d, whose data it gets. A person is warned; with --yes it refuses.
+func (i *installer) checkRelease(d install.Disk) error {
+	own, err := release.Load(release.Path)
+	if err != nil {
+		return err
+	}
+	var installed release.Info
+	if d.WithRoot(func(dir string) (err error) {
+		installed, err = release.Load(filepath.Join(dir, release.Path))
+		return err
+	}) != nil {
+		return nil // its system is missing or damaged, and this one repairs it
+	}
+	problem := releaseProblem(installed, own)
+	switch {
+	case problem == "":
+	case i.yes:
+		return fmt.Errorf("%s %s; use another release, or run `cairnctl install` without --yes and confirm", d.Path(), problem)
+	default:
+		i.say("WARNING: %s %s.", d.Path(), problem)
+	}
+	return nil
+}
+
+// releaseProblem says why the data of the release installed may not work with the release next, or returns "".
+func releaseProblem(installed, next release.Info) string {
+	switch {
+	case release.Compare(next.Version, installed.Version) < 0:
+		return fmt.Sprintf("holds Cairn %s, and this system is the older %s", installed.Version, next.Version)
+	case release.KubernetesSkips(installed.Kubernetes, next.Kubernetes):
+		return fmt.Sprintf("holds the data of Kubernetes %s, which cannot go to this system's %s in one step", installed.Kubernetes, next.Kubernetes)
+	}
+	return ""
 }
 
 // document returns the checked configuration that --config names.
