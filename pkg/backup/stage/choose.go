@@ -84,12 +84,13 @@ func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 			Role: membership.Server, Node: m.Name, Settings: b.Membership.Settings,
 			Servers: []string{net.JoinHostPort(r.Join, apiPort)}, StorePeers: []string{net.JoinHostPort(r.Join, storePort)},
 		}
+	case isNew && isMaker:
+		c.Membership = b.Membership // by the old name and identity in it, the cluster moves the old Node's volumes here
 	case isNew:
-		inherited := *b.Membership
-		if !isMaker {
-			inherited.Node = m.Name
+		old := b.Membership
+		c.Membership = &membership.Membership{
+			Role: old.Role, Node: m.Name, Founded: old.Founded, Servers: old.Servers, StorePeers: old.StorePeers, Settings: old.Settings,
 		}
-		c.Membership = &inherited // with the old name, the server does what it does after a change of its hostname
 	}
 	for _, v := range b.Header.Volumes {
 		switch {
