@@ -273,7 +273,10 @@ func (s *batteryShop) restartServer(t *testing.T, disable string) {
 func (s *batteryShop) testSwitching(t *testing.T) {
 	s.restartServer(t, "coredns, metrics-server, servicelb, local-storage, network-policy, helm, traefik")
 	shows(t, s.server, "kubectl get -A -o name services,deployments,storageclasses,ingressclasses,apiservices,clusterroles,addons | "+
-		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -v system:kube-dns | xargs", "^addon.k3s.cattle.io/cairn-batteries$")
+		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -v system:kube-dns | xargs",
+		"^addon.k3s.cattle.io/cairn-batteries addon.k3s.cattle.io/cairn-helm addon.k3s.cattle.io/cairn-traefik$")
+	// The last two only name the kinds that still have objects.
+	shows(t, s.server, "kubectl -n kube-system get addon cairn-helm cairn-traefik", `(?s)helmchartconfigs\.helm.* httproutes\.gateway`)
 	shows(t, s.server, "kubectl get service shop", "<pending>")
 	for _, m := range []*Native{s.server, s.agent} {
 		shows(t, m, "{ ps; ip address; nft list tables; } | grep -cE 'cairn-kube [d]ns|10[.]43.0.10|cairn-[d]ns|cairn-[p]olicies'", "^0$")
@@ -291,6 +294,8 @@ func (s *batteryShop) testVolumes(t *testing.T) {
 	shows(t, s.agent, "cairnctl volumes", `default +sales +0\.\d MiB +pvc-`)
 	shows(t, s.server, "kubectl --as system:node:hub --as-group system:nodes delete pv --all --dry-run=server", "only local volumes of its own")
 	does(t, s.server, "echo '# closed' > "+manifests+"shop.yaml")
+	shows(t, s.server, "kubectl -n kube-system get addon shop", "Applied .*PersistentVolumeClaim default/sales")
+	does(t, s.server, "kubectl delete pvc sales")
 	shows(t, s.server, "kubectl get pv", "No resources found")
 	shows(t, s.agent, "ls /var/lib/cairn/storage", "^$")
 }

@@ -120,7 +120,7 @@ func (s *Server) Controllers() []control.Controller {
 	}
 	return []control.Controller{
 		controller("batteries", s.applyObjects), controller("load balancer", s.balance), controller("charts", s.installCharts),
-		controller("virtual IP", s.holdAddress),
+		controller("virtual IP", s.holdAddress), controller("kept objects", s.reviewKept),
 	}
 }
 
@@ -140,6 +140,11 @@ func (s *Server) applyObjects(ctx context.Context, _ kubernetes.Interface) error
 		all = append(all, addon.BuiltIn(name, text.Bytes()))
 	}
 	return s.applier.Sync(ctx, all...)
+}
+
+func (s *Server) reviewKept(ctx context.Context, _ kubernetes.Interface) error {
+	s.applier.Review(ctx, s.Log)
+	return nil
 }
 
 func (s *Server) balance(ctx context.Context, client kubernetes.Interface) error {
@@ -162,7 +167,7 @@ func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface)
 			return err
 		}
 	}
-	charts := helm.New(ctx, client, s.dynamic, filepath.Join(s.Dir, "static"))
+	charts := helm.New(ctx, client, s.dynamic, s.applier, filepath.Join(s.Dir, "static"))
 	if s.Cluster.Disabled(enabled.Helm) {
 		if err := charts.Withdraw(ctx); err != nil {
 			return err

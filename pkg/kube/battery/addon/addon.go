@@ -2,6 +2,9 @@
 //
 // Each manifest has an Addon (k3s.cattle.io/v1) in kube-system, which shows its state and lists its objects. An object is on that list
 // before it is created and until it is deleted, so a power cut leaves none behind.
+//
+// An object that leaves its manifest is deleted, unless data would go with it: keep.go decides. The Addon then lists it as kept. The same
+// rule guards Helm's upgrades, in release.go.
 package addon
 
 import (
@@ -11,6 +14,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,7 +41,7 @@ var resource = schema.GroupVersionResource{Group: "k3s.cattle.io", Version: "v1"
 // builtInPrefix begins the names of the batteries' Addons.
 const builtInPrefix = "cairn-"
 
-// Manifest is objects that belong together. One without objects deletes those that it had, and its Addon.
+// Manifest is objects that belong together. One without objects prunes those that it had. Its Addon goes with the last of them.
 type Manifest struct {
 	Name   string // of its Addon
 	Source string // for people
@@ -78,7 +82,7 @@ func New(ctx context.Context, client kubernetes.Interface, d dynamic.Interface) 
 }
 
 func (a *Applier) objects() *objects {
-	return &objects{a.dynamic, a.client.Discovery(), map[[2]string]metav1.APIResource{}}
+	return &objects{dynamic: a.dynamic, discovery: a.client.Discovery(), kinds: map[[2]string]metav1.APIResource{}}
 }
 
 // awaitKind waits until the cluster serves the kind of a CustomResourceDefinition.
@@ -87,25 +91,36 @@ func awaitKind(ctx context.Context, c *objects, definition *unstructured.Unstruc
 	defer cancel()
 	group, _, _ := unstructured.NestedString(definition.Object, "spec", "group")
 	kind, _, _ := unstructured.NestedString(definition.Object, "spec", "names", "kind")
-	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
-	for _, v := range versions {
-		if version, _ := v.(map[string]any); version["served"] == true {
-			return retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool {
-				_, err := c.client(reference{APIVersion: fmt.Sprint(group, "/", version["name"]), Kind: kind})
-				return err == nil
-			})
-		}
+	version := servedVersion(definition)
+	if version == "" {
+		return nil
 	}
-	return nil
+	return retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool {
+		_, err := c.client(reference{APIVersion: group + "/" + version, Kind: kind})
+		return err == nil
+	})
 }
 
-// Exists reports whether a manifest has been applied.
-func (a *Applier) Exists(ctx context.Context, m Manifest) (bool, error) {
-	_, err := a.addons.Get(ctx, m.Name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return false, nil
+// servedVersion returns a version that a CustomResourceDefinition serves, or "". It prefers the stored one, which needs no conversion.
+func servedVersion(definition *unstructured.Unstructured) (name string) {
+	versions, _, _ := unstructured.NestedSlice(definition.Object, "spec", "versions")
+	for _, v := range versions {
+		version, _ := v.(map[string]any)
+		better := name == "" || version["storage"] == true
+		if version["served"] == true && better {
+			name = fmt.Sprint(version["name"])
+		}
 	}
-	return err == nil, err
+	return name
+}
+
+// Exists reports whether a manifest has objects in the cluster. Those that have left it and were kept do not count.
+func (a *Applier) Exists(ctx context.Context, m Manifest) (bool, error) {
+	u, err := a.load(ctx, m)
+	if err != nil {
+		return false, err
+	}
+	return len(u.stored.Status.Objects) > 0, nil
 }
 
 // state is the content of an Addon.
@@ -120,7 +135,13 @@ type status struct {
 	State   string      `json:"state"`
 	Error   string      `json:"error,omitempty"`
 	Objects []reference `json:"objects,omitempty"`
+	Kept    []kept      `json:"kept,omitempty"`
+	// KeptNames is Kept in one line, for kubectl's column. write sets it.
+	KeptNames string `json:"keptNames,omitempty"`
 }
+
+// The states of an Addon.
+const stateApplying, stateApplied, stateFailed = "Applying", "Applied", "Failed"
 
 // update is a manifest during a Sync.
 type update struct {
@@ -130,7 +151,21 @@ type update struct {
 	applied map[types.UID]bool
 }
 
-// Sync applies the manifests in order, and then deletes the objects that have left them. So an object may move from one to another.
+// load begins the update of a manifest, with what its Addon says.
+func (a *Applier) load(ctx context.Context, m Manifest) (*update, error) {
+	u := &update{Manifest: m, applied: map[types.UID]bool{}}
+	stored, err := a.addons.Get(ctx, m.Name, metav1.GetOptions{})
+	if err == nil {
+		err = runtime.DefaultUnstructuredConverter.FromUnstructured(stored.Object, &u.stored)
+	}
+	if err != nil && !apierrors.IsNotFound(err) {
+		return nil, fmt.Errorf("addon %s: %w", m.Name, err)
+	}
+	u.stored.Status.KeptNames = ""
+	return u, nil
+}
+
+// Sync applies the manifests in order, and then prunes the objects that have left them. So an object may move from one to another.
 // If one fails, the others are applied, but nothing is deleted: it may have moved to that one. Its Addon and an Event say why it
 // failed, and so does the error. Sync writes nothing if nothing has changed.
 func (a *Applier) Sync(ctx context.Context, manifests ...Manifest) error {
@@ -138,13 +173,9 @@ func (a *Applier) Sync(ctx context.Context, manifests ...Manifest) error {
 	var updates []*update
 	var failed string
 	for _, m := range manifests {
-		u := &update{Manifest: m, applied: map[types.UID]bool{}}
-		stored, err := a.addons.Get(ctx, m.Name, metav1.GetOptions{})
-		if err == nil {
-			err = runtime.DefaultUnstructuredConverter.FromUnstructured(stored.Object, &u.stored)
-		}
-		if err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("addon %s: %w", m.Name, err)
+		u, err := a.load(ctx, m)
+		if err != nil {
+			return err
 		}
 		if u.problem == nil {
 			u.problem = a.apply(ctx, c, u)
@@ -160,8 +191,9 @@ func (a *Applier) Sync(ctx context.Context, manifests ...Manifest) error {
 			u.problem = a.prune(ctx, c, u, failed)
 		}
 		if u.problem != nil {
-			problems = append(problems, fmt.Errorf("addon %s: %w", u.Name, u.problem),
-				a.store(ctx, u, status{"Failed", nodeevent.Cut(u.problem.Error()), u.stored.Status.Objects}))
+			s := u.stored.Status
+			s.State, s.Error = stateFailed, nodeevent.Cut(u.problem.Error())
+			problems = append(problems, fmt.Errorf("addon %s: %w", u.Name, u.problem), a.store(ctx, u, s))
 		}
 	}
 	return errors.Join(problems...)
@@ -182,7 +214,10 @@ func (a *Applier) apply(ctx context.Context, c *objects, u *update) error {
 		}
 	}
 	if len(listed) > len(u.stored.Status.Objects) {
-		if err := a.store(ctx, u, status{State: "Applying", Objects: listed}); err != nil {
+		stillKept := slices.DeleteFunc(slices.Clone(u.stored.Status.Kept), func(k kept) bool {
+			return slices.ContainsFunc(u.wanted, k.Object.sameAs)
+		})
+		if err := a.store(ctx, u, status{State: stateApplying, Objects: listed, Kept: stillKept}); err != nil {
 			return err
 		}
 	}
@@ -201,51 +236,58 @@ func (a *Applier) apply(ctx context.Context, c *objects, u *update) error {
 	return errors.Join(problems...)
 }
 
-// prune deletes the objects that have left a manifest, unless failed names another one.
-func (a *Applier) prune(ctx context.Context, c *objects, u *update, failed string) error {
-	for _, r := range slices.Backward(u.stored.Status.Objects) {
-		if slices.Contains(u.wanted, r) {
-			continue
-		}
-		if failed != "" {
-			return fmt.Errorf("%s %s is not deleted while the addon %s fails, because it may have moved there", r.Kind, r.Name, failed)
-		}
-		if err := c.remove(ctx, r, u); err != nil {
-			return fmt.Errorf("delete %s %s: %w", r.Kind, r.Name, err)
-		}
-	}
-	if len(u.wanted) > 0 {
-		return a.store(ctx, u, status{State: "Applied", Objects: u.wanted})
-	}
-	if err := a.addons.Delete(ctx, u.Name, metav1.DeleteOptions{}); !apierrors.IsNotFound(err) {
-		return err
-	}
-	return nil
-}
-
-// store writes the Addon if it differs, and reports the outcome by an Event.
+// store writes the Addon if it differs, and reports the outcome by Events.
 func (a *Applier) store(ctx context.Context, u *update, s status) error {
 	next := state{Status: s}
 	next.Spec.Source = u.Source
 	if reflect.DeepEqual(next, u.stored) {
 		return nil
 	}
-	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&next)
-	if err != nil {
+	o, err := a.write(ctx, u.Name, "", next)
+	if o == nil {
 		return err
 	}
-	o := &unstructured.Unstructured{Object: fields}
-	o.SetGroupVersionKind(resource.GroupVersion().WithKind("Addon"))
-	o.SetName(u.Name)
-	if o, err = a.addons.Apply(ctx, u.Name, o, applyOptions); err != nil {
-		return err
+	for _, k := range s.Kept {
+		if !lists(u.stored.Status.Kept, k.Object) {
+			a.events.Eventf(o, corev1.EventTypeWarning, "KeptObject", "%s is no longer in %s. Cairn kept it, because %s. To delete it, run: %s",
+				k.Object, u.Source, k.Reason, k.Remove)
+		}
 	}
 	u.stored = next
-	switch s.State {
-	case "Applied":
+	switch {
+	case s.State == stateApplied && len(s.Objects) > 0:
 		a.events.Eventf(o, corev1.EventTypeNormal, "AppliedManifest", "Applied %d objects (%s)", len(s.Objects), u.Source)
-	case "Failed":
+	case s.State == stateFailed:
 		a.events.Eventf(o, corev1.EventTypeWarning, "ApplyManifestFailed", "%s: %s", u.Source, s.Error)
 	}
 	return nil
+}
+
+// write writes an Addon and returns it. If the Addon has nothing to tell, write deletes it and returns nil. With a resourceVersion it
+// fails if the Addon has changed since.
+func (a *Applier) write(ctx context.Context, name, resourceVersion string, s state) (*unstructured.Unstructured, error) {
+	if s.Status.State == stateApplied && len(s.Status.Objects)+len(s.Status.Kept) == 0 {
+		var options metav1.DeleteOptions
+		if resourceVersion != "" {
+			options.Preconditions = &metav1.Preconditions{ResourceVersion: &resourceVersion}
+		}
+		if err := a.addons.Delete(ctx, name, options); !apierrors.IsNotFound(err) {
+			return nil, err
+		}
+		return nil, nil
+	}
+	var names []string
+	for _, k := range s.Status.Kept {
+		names = append(names, k.Object.String())
+	}
+	s.Status.KeptNames = strings.Join(names, ", ")
+	fields, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&s)
+	if err != nil {
+		return nil, err
+	}
+	o := &unstructured.Unstructured{Object: fields}
+	o.SetGroupVersionKind(resource.GroupVersion().WithKind("Addon"))
+	o.SetName(name)
+	o.SetResourceVersion(resourceVersion)
+	return a.addons.Apply(ctx, name, o, applyOptions)
 }

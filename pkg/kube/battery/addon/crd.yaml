@@ -13,10 +13,11 @@ spec:
     - {name: Source, type: string, jsonPath: .spec.source}
     - {name: State, type: string, jsonPath: .status.state}
     - {name: Error, type: string, jsonPath: .status.error}
+    - {name: Kept, type: string, jsonPath: .status.keptNames}
     schema:
       openAPIV3Schema:
         type: object
-        description: An Addon is the state of a file in a server's manifests directory, or of a battery.
+        description: An Addon is the state of a file in a server's manifests directory, or of an add-on. A HelmChart has one while objects that left its release are kept.
         properties:
           spec:
             type: object
@@ -29,5 +30,15 @@ spec:
               error: {type: string}
               objects:
                 type: array
-                description: The objects that are deleted when they leave the file.
+                description: The objects that are deleted when they leave the file, unless they hold data.
                 items: {type: object, additionalProperties: {type: string}}
+              kept:
+                type: array
+                description: The objects that have left the file or chart, and that Cairn has not deleted.
+                items:
+                  type: object
+                  properties:
+                    object: {type: object, additionalProperties: {type: string}}
+                    reason: {type: string, description: Why Cairn has kept the object.}
+                    remove: {type: string, description: The command that deletes the object.}
+              keptNames: {type: string, description: The kept objects in one line.}

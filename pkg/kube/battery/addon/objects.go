@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"strings"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
 )
@@ -38,11 +40,34 @@ func referenceTo(o *unstructured.Unstructured) reference {
 	return reference{o.GetAPIVersion(), o.GetKind(), o.GetNamespace(), o.GetName()}
 }
 
-// objects applies and deletes objects of any kind. It remembers the kinds that it has met, so it serves one Sync only.
+// String returns the kind and the name, for people.
+func (r reference) String() string { return r.Kind + " " + path.Join(r.Namespace, r.Name) }
+
+func (r reference) groupKind() schema.GroupKind {
+	return schema.FromAPIVersionAndKind(r.APIVersion, r.Kind).GroupKind()
+}
+
+// sameAs reports whether a manifest that names other means r, an object in the cluster. The version does not matter.
+func (r reference) sameAs(other reference) bool {
+	clusterScoped := r.Namespace == ""
+	sameNamespace := clusterScoped || r.Namespace == cmp.Or(other.Namespace, metav1.NamespaceDefault)
+	return sameNamespace && r.Name == other.Name && r.groupKind() == other.groupKind()
+}
+
+// command returns the kubectl command that does verb to the object.
+func (r reference) command(verb string) string {
+	if r.Namespace != "" {
+		verb = "-n " + r.Namespace + " " + verb
+	}
+	return fmt.Sprintf("kubectl %s %s %s", verb, strings.ToLower(r.groupKind().String()), r.Name)
+}
+
+// objects applies and deletes objects of any kind. It remembers what it has looked up, so it serves one Sync only.
 type objects struct {
 	dynamic   dynamic.Interface
 	discovery discovery.DiscoveryInterface
 	kinds     map[[2]string]metav1.APIResource // by apiVersion and kind
+	holders   map[types.UID]string             // the data that goes with an object, for people; nil before findHolders
 }
 
 func (c *objects) client(r reference) (dynamic.ResourceInterface, error) {
@@ -89,6 +114,9 @@ func (c *objects) apply(ctx context.Context, o *unstructured.Unstructured, owner
 		err = unstructured.SetNestedField(o.Object, owner, "metadata", "annotations", ownerAnnotation)
 	}
 	if err == nil {
+		err = c.checkScale(ctx, o, applyOptions.FieldManager)
+	}
+	if err == nil {
 		now, err = client.Apply(ctx, o.GetName(), o, applyOptions)
 	}
 	if err != nil {
@@ -97,35 +125,45 @@ func (c *objects) apply(ctx context.Context, o *unstructured.Unstructured, owner
 	return now, nil
 }
 
-// remove deletes an object that has left an addon. It spares one that another addon has taken over, one that the addon now names
-// differently, as by a newer apiVersion, and a CustomResourceDefinition that still has objects.
-func (c *objects) remove(ctx context.Context, r reference, from *update) error {
+// get returns an object as it is in the cluster, or nil if it does not exist.
+func (c *objects) get(ctx context.Context, r reference) (*unstructured.Unstructured, error) {
 	client, err := c.client(r)
-	var o *unstructured.Unstructured
-	if err == nil {
-		o, err = client.Get(ctx, r.Name, metav1.GetOptions{})
+	if errors.Is(err, errUnknownKind) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
 	}
-	switch {
-	case errors.Is(err, errUnknownKind), apierrors.IsNotFound(err):
-		return nil
-	case err != nil:
-		return err
-	case o.GetAnnotations()[ownerAnnotation] != from.Name, from.applied[o.GetUID()]:
-		return nil
-	case r.Kind == definitionKind:
-		if used, err := c.inUse(ctx, o); used || err != nil {
-			return err
-		}
+	o, err := client.Get(ctx, r.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
 	}
-	return client.Delete(ctx, r.Name, metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationBackground)})
+	return o, nil
 }
 
-func (c *objects) inUse(ctx context.Context, definition *unstructured.Unstructured) (bool, error) {
-	versions, _, err := unstructured.NestedStringSlice(definition.Object, "status", "storedVersions")
-	if len(versions) == 0 {
-		return false, err
+// owned returns an object of an addon. It returns nil if the object is gone, is being deleted, or another addon has taken it over.
+func (c *objects) owned(ctx context.Context, r reference, addon string) (*unstructured.Unstructured, error) {
+	o, err := c.get(ctx, r)
+	if err != nil {
+		return nil, fmt.Errorf("get %s: %w", r, err)
 	}
-	resource := schema.ParseGroupResource(definition.GetName()).WithVersion(versions[len(versions)-1])
-	list, err := c.dynamic.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1})
-	return err == nil && len(list.Items) > 0, err
+	if o == nil || o.GetDeletionTimestamp() != nil {
+		return nil, nil
+	}
+	if o.GetAnnotations()[ownerAnnotation] != addon {
+		return nil, nil
+	}
+	return o, nil
+}
+
+// remove deletes o, and no newer object of the same name.
+func (c *objects) remove(ctx context.Context, o *unstructured.Unstructured) error {
+	client, err := c.client(referenceTo(o))
+	if err != nil {
+		return err
+	}
+	return client.Delete(ctx, o.GetName(), metav1.DeleteOptions{
+		PropagationPolicy: new(metav1.DeletePropagationBackground), Preconditions: &metav1.Preconditions{UID: new(o.GetUID())},
+	})
 }

@@ -26,6 +26,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
+	"github.com/cairn-os/cairn/pkg/kube/battery/addon"
 	"github.com/cairn-os/cairn/pkg/kube/battery/event"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 )
@@ -66,14 +67,15 @@ func Definitions() ([]byte, error) {
 type Controller struct {
 	client  kubernetes.Interface
 	dynamic dynamic.Interface
+	applier *addon.Applier
 	static  string
 	events  record.EventRecorder
 	failed  *flowcontrol.Backoff // by a chart's UID and what was tried
 }
 
 // New returns a controller that works until ctx ends. static is the folder behind k3s's URL of static files.
-func New(ctx context.Context, client kubernetes.Interface, d dynamic.Interface, static string) *Controller {
-	return &Controller{client, d, static, event.NewRecorder(ctx, client, "helm"), flowcontrol.NewBackOff(10*time.Second, 15*time.Minute)}
+func New(ctx context.Context, client kubernetes.Interface, d dynamic.Interface, applier *addon.Applier, static string) *Controller {
+	return &Controller{client, d, applier, static, event.NewRecorder(ctx, client, "helm"), flowcontrol.NewBackOff(10*time.Second, 15*time.Minute)}
 }
 
 // Run works until ctx ends. A chart that fails says why in its status and by an Event, and is tried again.
@@ -126,7 +128,7 @@ func (c *Controller) each(ctx context.Context, do func(context.Context, *helmv1.
 }
 
 func (c *Controller) reconcile(ctx context.Context, chart *helmv1.HelmChart) error {
-	r := release{chart, c.dynamic}
+	r := release{chart, c.client, c.dynamic, c.applier}
 	if chart.DeletionTimestamp != nil {
 		return c.attempt(ctx, chart, "uninstall", func() error {
 			if err := r.uninstall(ctx, metav1.NamespaceAll); err != nil {

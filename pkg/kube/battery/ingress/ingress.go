@@ -30,10 +30,11 @@ import (
 const (
 	name = "traefik" // of the IngressClass, the HelmChart and its HelmChartConfig
 	dir  = "/usr/share/cairn/traefik/"
-	// The value cairn makes each release of Cairn upgrade the chart.
+	// The value cairn makes each release of Cairn upgrade the chart. Disabling the add-on uninstalls the release, which loses
+	// nothing: the chart tells Helm to keep its only claim.
 	chart = `apiVersion: helm.cattle.io/v1
 kind: HelmChart
-metadata: {name: traefik, namespace: kube-system}
+metadata: {name: traefik, namespace: kube-system, annotations: {` + addon.PruneAnnotation + `: "true"}}
 spec: {chart: ` + dir + `chart, forceConflicts: true, set: {cairn: %q}}
 `
 )
