@@ -212,7 +212,7 @@ func TestNativeRestore(t *testing.T) {
 	t.Logf("the rows are back %.0f s after the command, from a backup of %d bytes", time.Since(begin).Seconds(), len(backup))
 	shows(t, m, readSecret, `^4711$`)
 	shows(t, m, "helm list; helm get values prices", `(?s)prices.*deployed.*bread: cheap`)
-	shows(t, m, "cat /etc/shop-id; ls "+manifests+" /var/lib/cairn/server/static", `(?s)^0421.*shop.yaml.*prices.tgz`)
+	shows(t, m, "cat /etc/shop-id; ls "+manifests+"; ls /var/lib/cairn/server/static", `(?s)^0421.*shop.yaml.*prices.tgz`)
 	if _, err := oldKubeconfig.CoreV1().Secrets(namespace).Get(within(t, time.Minute), "card-reader", metav1.GetOptions{}); err != nil {
 		t.Errorf("with the kubeconfig from before: %v", err)
 	}
