@@ -29,9 +29,8 @@ type k3sFlag struct {
 }
 
 const (
-	nodeIPKey   = "cairn.cluster.node_ip"
-	noSnapshots = "ignored: Cairn takes no scheduled snapshots and uploads none; see `cairnctl help store`"
-	noLogLevel  = "ignored: give v=N in cairn.cluster.kubelet_args or kube_apiserver_args"
+	nodeIPKey  = "cairn.cluster.node_ip"
+	noLogLevel = "ignored: give v=N in cairn.cluster.kubelet_args or kube_apiserver_args"
 )
 
 // k3sFlags are the arguments that Cairn accepts. Those without a path and a warning ask for what Cairn always does.
@@ -76,7 +75,6 @@ var k3sFlags = map[string]k3sFlag{
 	"secrets-encryption":         {bare: true},
 	"disable-cloud-controller":   {bare: true},
 	"disable-selinux":            {bare: true},
-	"etcd-disable-snapshots":     {bare: true},
 	"write-kubeconfig-mode":      {},
 	"https-listen-port":          {only: "6443"},
 	"advertise-port":             {only: "6443"},
@@ -91,11 +89,6 @@ var k3sFlags = map[string]k3sFlag{
 	"log":                 {warning: "ignored: see `cairnctl logs`"},
 	"debug":               {bare: true, warning: noLogLevel},
 	"v":                   {warning: noLogLevel},
-
-	"etcd-s3":                 {bare: true, warning: noSnapshots},
-	"etcd-s3-skip-ssl-verify": {bare: true, warning: noSnapshots},
-	"etcd-s3-insecure":        {bare: true, warning: noSnapshots},
-	"etcd-snapshot-compress":  {bare: true, warning: noSnapshots},
 }
 
 // k3sAliases are other names of k3s's arguments, and those of its variables where they differ.
@@ -113,10 +106,13 @@ func undashed(v string) string { return strings.TrimLeft(v, "-") }
 func prefixed(prefix string) func(string) string { return func(v string) string { return prefix + v } }
 
 func flagNamed(name string) (k3sFlag, bool) {
-	flag, known := k3sFlags[cmp.Or(k3sAliases[name], name)]
-	if !known && (strings.HasPrefix(name, "etcd-snapshot-") || strings.HasPrefix(name, "etcd-s3-")) {
-		return k3sFlag{warning: noSnapshots}, true
+	if flag, listed := k3sSnapshotFlags[name]; listed {
+		return flag, true
 	}
+	if isSnapshotFlag(name) {
+		return k3sFlag{warning: "ignored: cairn.backup has no such setting"}, true
+	}
+	flag, known := k3sFlags[cmp.Or(k3sAliases[name], name)]
 	return flag, known
 }
 
@@ -231,7 +227,7 @@ func (m *merger) k3sFile(at place, name string, data []byte) (all []k3sArg) {
 // mapping that can hold both.
 func (m *merger) applyK3s(args []k3sArg) {
 	before := len(m.problems)
-	var addresses []k3sArg
+	var addresses, snapshots []k3sArg
 	for _, a := range args {
 		flag, known := flagNamed(a.name)
 		if flag.bare { // k3s reads YAML 1.1
@@ -247,6 +243,8 @@ func (m *merger) applyK3s(args []k3sArg) {
 		case flag.bare && a.value == "false":
 		case flag.only != "" && a.value != flag.only:
 			m.refuse(a.at, a.label+"this is always "+flag.only+" here; remove it")
+		case isSnapshotFlag(a.name):
+			snapshots = append(snapshots, a)
 		case strings.HasSuffix(a.name, "-address"):
 			addresses = append(addresses, a)
 		default:
@@ -256,6 +254,7 @@ func (m *merger) applyK3s(args []k3sArg) {
 	for _, a := range addresses {
 		m.applyAddress(a)
 	}
+	m.applySnapshots(snapshots)
 	if len(args) == 0 || len(m.problems) > before {
 		return
 	}

@@ -50,13 +50,14 @@ func (m *merger) checkTokens(c *Config) {
 // warnOfSecrets warns of secrets in the tree of the kernel command line.
 func (r *reader) warnOfSecrets(tree *yaml.Node) {
 	const message = "every process and every pod can read the secret in /proc/cmdline; put it into the configuration file instead"
-	for _, key := range []string{"token", "agent_token", "password"} {
-		if n := get(tree, "cairn", key); n != nil {
+	for _, key := range []string{"token", "agent_token", "password", "backup.passphrase", "backup.s3.secret_key"} {
+		if n := get(tree, strings.Split("cairn."+key, ".")...); n != nil {
 			r.warn(n, "cairn."+key, message)
 		}
 	}
 	for i, n := range entries(get(tree, "cairn", "k3s_args")) {
-		if name, _, _ := strings.Cut(n.Value, "="); strings.HasPrefix(name, "-") && strings.HasSuffix(name, "token") {
+		name, _, _ := strings.Cut(n.Value, "=")
+		if secret := strings.HasSuffix(name, "token") || strings.HasSuffix(name, "secret-key"); secret && strings.HasPrefix(name, "-") {
 			r.warn(n, element("cairn.k3s_args", i), message)
 		}
 	}
