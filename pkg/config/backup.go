@@ -180,7 +180,7 @@ func schedule(v string) string {
 }
 
 func backupPassphrase(v string) string {
-	return cmp.Or(oneLine(v), unless(len(v) >= minPassphrase, "must have at least 12 characters; "+makeSecret))
+	return cmp.Or(oneLine(v), unless(len([]rune(v)) >= minPassphrase, "must have at least 12 characters; "+makeSecret))
 }
 
 func s3Endpoint(v string) string {
