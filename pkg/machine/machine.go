@@ -21,6 +21,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/pkg/backup/schedule"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -38,7 +39,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-// Options configure a Machine. All but Kubeconfig, Membership, Token, NTPServers and SSHKeys are required.
+// Options configure a Machine. All but Kubeconfig, Membership, Token, NTPServers, SSHKeys and Backups are required.
 type Options struct {
 	Node string // name of the Kubernetes node
 	// Kubeconfig is the path of the kubelet's. Empty: this machine is no Kubernetes node, as a witness is none.
@@ -56,6 +57,7 @@ type Options struct {
 	TLSDir     string       // of the kubelet's certificates
 	Config     config.Cairn // for netboot and share_images
 	Upgrades   Upgrades
+	Backups    *schedule.Machine // nil on a machine that is no node
 	Log        *slog.Logger
 }
 
@@ -172,6 +174,9 @@ func (m *Machine) Run(ctx context.Context) error {
 		if u.health != nil {
 			wg.Go(func() { u.health.Run(ctx) })
 		}
+	}
+	if m.opt.Backups != nil {
+		wg.Go(func() { m.sendBackups(ctx) })
 	}
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 		m.opt.Log.Warn("notify readiness", "error", err)
@@ -323,6 +328,9 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	if m.clock != nil {
 		c := m.clock.Status()
 		st.Clock = &c
+	}
+	if m.opt.Backups != nil {
+		st.Backup = m.opt.Backups.Status(time.Now())
 	}
 	own := m.membership()
 	if own.ServerToken != "" && own.ServerToken == token.Mark(m.opt.Token) {

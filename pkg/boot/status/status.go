@@ -27,7 +27,8 @@ type Status struct {
 	Processes []Process `json:"processes"`
 	Addresses []Address `json:"addresses"`
 	Node      *Node     `json:"node,omitempty"`
-	Store     *Store    `json:"store,omitempty"` // nil without a store, and until cairnctl asked it
+	Store     *Store    `json:"store,omitempty"`  // nil without a store, and until cairnctl asked it
+	Backup    *Backup   `json:"backup,omitempty"` // nil without cairnd, and on a machine that has nothing to back up and no target
 	Clock     *Clock    `json:"clock,omitempty"`
 	NTP       []string  `json:"ntp,omitempty"` // the time servers that DHCP names
 	Timeline  []Mark    `json:"timeline"`

@@ -75,7 +75,7 @@ func (s Status) judge() Verdict {
 			return Verdict{Problem: "the boot's phase " + p.Name + " failed: " + p.Error, Advice: "Correct that, and restart the machine."}
 		}
 	}
-	return Verdict{Well: true}
+	return s.Backup.judge()
 }
 
 func (s Status) judgeSeedBackup() Verdict {

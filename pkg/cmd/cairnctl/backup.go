@@ -64,6 +64,7 @@ func backupCommand(n node) *cobra.Command {
 	cmd.Flags().StringVar(&file, "output-file", "", "write it to `FILE`, which must not exist; - is standard output")
 	keys.add(cmd)
 	cmd.AddCommand(backupVerifyCommand())
+	cmd.AddCommand(targetCommands(n)...)
 	return show(cmd, func(ctx context.Context, _ []string) (r backupResult, err error) {
 		cfg, err := n.effectiveConfig()
 		if err != nil {

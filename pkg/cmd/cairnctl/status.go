@@ -73,6 +73,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	if st.Store != nil {
 		fmt.Fprintf(t, "Store\t%s\n", st.Store.Text)
 	}
+	if st.Backup != nil {
+		fmt.Fprintf(t, "Backup\t%s\n", strings.Join(st.Backup.Lines(), "\n\t"))
+	}
 	fmt.Fprintf(t, "Slot\t%s\n", slotText(st.Slot))
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))

@@ -10,7 +10,8 @@ func ownPaths() paths { return paths{root: "/"} }
 func sections(p paths) []section {
 	return []section{{"On a workstation:", []*cobra.Command{
 		group("config", "Check and migrate cloud-configs", "", checkConfigCommand(p.root), migrateConfigCommand()),
-		group("backup", "Verify a backup", "", backupVerifyCommand()),
+		group("backup", "List, fetch and verify backups", "",
+			backupVerifyCommand(), listBackupsCommand(p.root), fetchBackupCommand(p.root, func() fetcher { return fetcher{} })),
 		imageCommand(), flashCommand(), releaseCommand(p.root), versionCommand(),
 	}}}
 }

@@ -12,7 +12,9 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
+	"github.com/cairn-os/cairn/pkg/backup/schedule"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
@@ -60,6 +62,10 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	if role == membership.Server {
 		tlsDir = "/var/lib/cairn/server/tls"
 	}
+	var backups *schedule.Machine
+	if kubelet != "" {
+		backups = &schedule.Machine{Root: "/", Server: role == membership.Server, Config: cfg.Cairn.Backup, Zone: time.Local}
+	}
 	host, err := os.Hostname() // init has set it, from the configuration or the machine's own
 	if err != nil {
 		return fmt.Errorf("host name: %w", err)
@@ -67,7 +73,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	m, err := machine.New(machine.Options{
 		Node: host, Kubeconfig: kubelet, Membership: membership.Path, Socket: machineapi.Path, InitSocket: initctl.Path,
 		LogDir: logfile.Dir, Token: cfg.Cairn.Token, NTPServers: cfg.Cairn.NTPServers, KeepTime: *keepTime, TimeStamp: clockfile.Path,
-		SSHKeys: cfg.SSHAuthorizedKeys, Idle: *idle, TLSDir: tlsDir, Config: cfg.Cairn,
+		SSHKeys: cfg.SSHAuthorizedKeys, Idle: *idle, TLSDir: tlsDir, Config: cfg.Cairn, Backups: backups,
 		Upgrades: machine.Upgrades{
 			Upgrade: cfg.Cairn.Upgrade, Health: cfg.Cairn.Health, Server: role == membership.Server,
 			Store: role == membership.Witness || role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own,

@@ -87,6 +87,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 	if err := legacyregistry.CustomRegister(newWrittenMetric()); err != nil {
 		return err
 	}
+	if err := legacyregistry.CustomRegister(newBackupMetric(n.Role)); err != nil {
+		return err
+	}
 	deps, err := kubelet.UnsecuredDependencies(ctx, server, feature.DefaultFeatureGate)
 	if err != nil {
 		return fmt.Errorf("dependencies: %w", err)
