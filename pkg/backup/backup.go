@@ -102,25 +102,7 @@ type Summary struct {
 	Warnings []string `json:"warnings,omitempty"`
 }
 
-const (
-	namePrefix  = "cairn-"
-	nameSuffix  = ".age"
-	stampLayout = "20060102T150405Z"
-)
-
 // FileName returns the usual name of a backup, such as cairn-till-1-20261226T120000Z.age.
 func FileName(node string, t time.Time) string {
-	return namePrefix + node + "-" + t.UTC().Format(stampLayout) + nameSuffix
-}
-
-// ParseFileName is the inverse of FileName.
-func ParseFileName(name string) (node string, t time.Time, ok bool) {
-	name, hasPrefix := strings.CutPrefix(name, namePrefix)
-	name, hasSuffix := strings.CutSuffix(name, nameSuffix)
-	dash := strings.LastIndexByte(name, '-')
-	if !hasPrefix || !hasSuffix || dash < 1 {
-		return "", time.Time{}, false
-	}
-	t, err := time.Parse(stampLayout, name[dash+1:])
-	return name[:dash], t, err == nil
+	return "cairn-" + node + "-" + t.UTC().Format("20060102T150405Z") + ".age"
 }

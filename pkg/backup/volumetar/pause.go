@@ -44,6 +44,11 @@ func PauseContainers(ctx context.Context, volumes []backup.Volume) (resume func(
 	if err := guard.Start(); err != nil {
 		return nil, fmt.Errorf("pause containers: %w", err)
 	}
+	// Init kills the whole cgroup of cairnd, which starts scheduled backups, when that process ends. Without cgroup v2 it does not.
+	if procs, err := os.OpenFile("/sys/fs/cgroup/cgroup.procs", os.O_WRONLY, 0); err == nil {
+		_, _ = fmt.Fprint(procs, guard.Process.Pid) // where it is, the guard still covers the end of this process
+		_ = procs.Close()
+	}
 	resume = func() error {
 		_ = errors.Join(input.Close(), guard.Wait()) // it fails for a container that has ended; the list tells what matters
 		paused, err := users(context.WithoutCancel(ctx), volumes, "paused")
