@@ -41,6 +41,20 @@ type Status struct {
 	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
 	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
 	Board        *Board           `json:"board,omitempty"` // nil without a device tree
+	// Volumes is nil if there is nothing to say about them, and until cairnctl has looked.
+	Volumes *Volumes `json:"volumes,omitempty"`
+}
+
+// Volumes is what is wrong with local-path volumes.
+type Volumes struct {
+	Problems []VolumeProblem `json:"problems,omitempty"`
+	Warnings []string        `json:"warnings,omitempty"` // they do not change the verdict
+}
+
+// VolumeProblem keeps the pods of a claim from starting. Its fields are volumes.Problem's, so one converts to the other.
+type VolumeProblem struct {
+	Text   string `json:"text"`
+	Advice string `json:"advice"`
 }
 
 // Board is the hardware as its device tree names it.

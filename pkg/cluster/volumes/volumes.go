@@ -5,8 +5,12 @@ package volumes
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
@@ -28,12 +32,48 @@ type Volume struct {
 	Node      string `json:"node"`
 	Path      string `json:"path"`             // of its directory on Node
 	Backup    bool   `json:"backup,omitempty"` // its claim has BackupAnnotation
+	// NodeGone says that the cluster has no Node of that name. Only servers find that out.
+	NodeGone bool `json:"nodeGone,omitempty"`
+}
+
+// ClaimName returns NAMESPACE/CLAIM.
+func (v Volume) ClaimName() string { return v.Namespace + "/" + v.Claim }
+
+// MadeByProvisioner reports whether the volume's directory has a name that the provisioner gives. Any other path may be anything on
+// the machine, so Cairn neither deletes nor creates it.
+func (v Volume) MadeByProvisioner() bool {
+	name := filepath.Base(v.Path)
+	return strings.HasPrefix(name, namePrefix) && (name == v.Name || strings.HasPrefix(name, v.Name+"_"))
+}
+
+// namePrefix begins the name of each volume that the provisioner makes.
+const namePrefix = "pvc-"
+
+// DirectoryName returns the name of a volume's directory.
+func DirectoryName(volume, namespace, claim string) string {
+	return fmt.Sprintf("%.255s", volume+"_"+namespace+"_"+claim) // no name in Kubernetes has an underscore
+}
+
+// MakeDirectory creates the empty directory of a volume, and flushes it to the disk. Its parent must exist.
+func MakeDirectory(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return errors.Join(os.Chmod(path, 0o777), atomicfile.SyncDir(path), atomicfile.SyncDir(filepath.Dir(path)))
 }
 
 // List is what a machine last heard of its cluster's volumes.
 type List struct {
 	Node    string   `json:"node"`    // this machine
 	Volumes []Volume `json:"volumes"` // the bound volumes of all nodes
+	// Unbound are this machine's volumes without a claim, such as those with the reclaim policy Retain.
+	Unbound []Volume `json:"unbound,omitempty"`
+	// Waiting are the claims that wait for a volume on this machine, as NAMESPACE/CLAIM.
+	Waiting []string `json:"waiting,omitempty"`
+	// Dirs are where this machine may have volumes: first Dir, then the nodePath of each class.
+	Dirs []string `json:"dirs,omitempty"`
+	// Warnings name the claims whose BackupAnnotation has no effect.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Load reads the List at path. The error wraps fs.ErrNotExist if the node has never written one.
@@ -59,4 +99,14 @@ func (l List) Save(path string) error {
 		return nil
 	}
 	return atomicfile.Write(path, data, 0o600)
+}
+
+// Retire makes the List at path say that nothing is known of the cluster's volumes, for a cluster without local-storage. Dirs stay, so
+// that the trash is still emptied.
+func Retire(path string) error {
+	l, err := Load(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return List{Dirs: l.Dirs}.Save(path)
 }

@@ -35,6 +35,7 @@ func (n node) judged(ctx context.Context) (status.Status, error) {
 	if err != nil {
 		return st, err
 	}
+	st.Volumes = n.describeVolumes(ctx)
 	st.Store = <-store
 	verdict := st.Judge()
 	st.Verdict = &verdict
@@ -95,6 +96,7 @@ func printStatus(w io.Writer, st status.Status) error {
 	if st.Config != nil && len(st.Config.Warnings) > 0 {
 		fmt.Fprintf(t, "\nWARNINGS OF THE CONFIGURATION\n%s\n", strings.Join(st.Config.Warnings, "\n"))
 	}
+	printVolumeStatus(t, st.Volumes)
 	fmt.Fprintf(t, "\nPROCESS\tSTATE\tPID\tREADY AT\tRESTARTS\tMEMORY\tLAST EXIT\n")
 	for _, p := range st.Processes {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", p.Name, p.State, dash(p.PID != 0, fmt.Sprint(p.PID)),

@@ -10,101 +10,288 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"text/tabwriter"
+	"time"
 
 	"github.com/spf13/cobra"
-)
 
-// volumeDir is storage.Dir. That package links Kubernetes, which cairnctl must not.
-const volumeDir = "/var/lib/cairn/storage"
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+)
 
 const volumesLong = `List the volumes of the class local-path on this machine, with the space that each uses and the space that is left.
 
-The list comes from the disk. So it needs no cluster, and it includes directories that no PersistentVolume names any more.
-For a storage class on another disk, give its nodePath as DIR.`
+The list comes from the disks, so it needs no cluster. DIR lists one directory, such as that of a disk from another machine.
 
-// volumes are those in one directory.
-type volumes struct {
-	Dir       string   `json:"dir"`
-	SizeBytes int64    `json:"size_bytes"` // of its file system
-	FreeBytes int64    `json:"free_bytes"`
-	Volumes   []volume `json:"volumes"`
+States:
+  bound      a claim has it
+  deleted    it is in the trash, for 7 days while the disk has room
+  orphaned   no PersistentVolume names it; it stays until you remove it
+  released   its PersistentVolume has no claim
+  elsewhere  its PersistentVolume is bound to another node
+  unknown    the machine has not heard from its cluster`
+
+const restoreVolumeLong = `Give a deleted, orphaned or released volume of this machine to its claim again.
+
+Name the volume by its ID, or by NAMESPACE/CLAIM if there is only one. If the claim does not exist, the cluster creates it. If
+the claim has a new volume on this machine, that one's files go to the trash, and its pods are restarted.`
+
+const createEmptyLong = `Give an empty directory to a claim whose own is lost, so that its pods start.
+
+Run it on the machine whose status names the claim. If the volume's node is gone, run it on a server: the volume then moves to
+that server. The command never deletes files.`
+
+const moveVolumeLong = `Bind the volume of a claim to another node, and restart its pods there. Run it on a server.
+
+It copies no files: use it after the disk has moved. If NODE lacks the directory, the pods wait, and its status says so.`
+
+// lookLimit bounds the status's look at the volumes: a file server may hang.
+const lookLimit = 3 * time.Second
+
+// volumeReport is what cairnctl volumes shows.
+type volumeReport struct {
+	volumeDisk              // the first directory
+	OtherDisks []volumeDisk `json:"other_disks,omitempty"`
+	Volumes    []volume     `json:"volumes"`
+	// Status is the volumes' part of cairnctl status.
+	Status *status.Volumes `json:"status,omitempty"`
+}
+
+type volumeDisk struct {
+	Dir       string `json:"dir"`
+	SizeBytes int64  `json:"size_bytes"` // of its file system
+	FreeBytes int64  `json:"free_bytes"`
 }
 
 type volume struct {
-	Name      string `json:"name"`
-	Namespace string `json:"namespace"`
-	Claim     string `json:"claim"`
-	UsedBytes int64  `json:"used_bytes"`
+	volumes.Directory
+	UsedBytes int64 `json:"used_bytes"`
 }
 
-func volumesCommand(root string) *cobra.Command {
-	return show(&cobra.Command{
-		Use: "volumes [DIR]", Short: "Show how much space this machine's volumes use, and how much is left", Long: volumesLong,
+func volumesCommand(n node) *cobra.Command {
+	cmd := show(&cobra.Command{
+		Use: "volumes [DIR]", Short: "List this machine's volumes, and bring deleted ones back", Long: volumesLong,
 		Example: "  cairnctl volumes\n  cairnctl volumes /var/mnt/ssd/volumes --output json",
 		Args:    usage(cobra.MaximumNArgs(1)),
-	}, func(ctx context.Context, args []string) (volumes, error) {
-		if len(args) > 0 {
-			return listVolumes(ctx, args[0])
-		}
-		return listVolumes(ctx, filepath.Join(root, volumeDir))
-	}, printVolumes)
+	}, n.reportVolumes, printVolumes)
+	cmd.AddCommand(restoreVolumeCommand(n), removeVolumeCommand(n), createEmptyCommand(n), moveVolumeCommand(n))
+	return cmd
 }
 
-func listVolumes(ctx context.Context, dir string) (volumes, error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return volumes{}, fmt.Errorf("%w; see 'cairnctl help volumes'", err)
+func restoreVolumeCommand(n node) *cobra.Command {
+	r := volumes.Request{Verb: volumes.Restore}
+	cmd := &cobra.Command{
+		Use: "restore ID|NAMESPACE/CLAIM", Short: "Bring a deleted or orphaned volume back", Long: restoreVolumeLong,
+		Example: "  cairnctl volumes restore shop/sales\n  cairnctl volumes restore 5f3a09c1 --claim shop/sales-of-monday",
+		Args:    usage(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.Directory = args[0]
+			return n.askVolumes(cmd, r)
+		},
 	}
-	var disk syscall.Statfs_t
-	if err := syscall.Statfs(dir, &disk); err != nil {
-		return volumes{}, fmt.Errorf("statfs %s: %w", dir, err)
-	}
-	all := volumes{dir, int64(disk.Blocks) * int64(disk.Bsize), int64(disk.Bavail) * int64(disk.Bsize), []volume{}}
-	for _, e := range entries {
-		parts := strings.Split(e.Name(), "_") // no name in Kubernetes has one
-		if !e.IsDir() || len(parts) != 3 {
-			continue
-		}
-		used, err := diskUsage(ctx, filepath.Join(dir, e.Name()))
-		if err != nil {
-			return volumes{}, err
-		}
-		all.Volumes = append(all.Volumes, volume{parts[0], parts[1], parts[2], used})
-	}
-	return all, nil
+	cmd.Flags().StringVar(&r.Claim, "claim", "", "give the files to this `NAMESPACE/CLAIM`, not to the claim that had them")
+	cmd.Flags().StringVar(&r.Dir, "dir", "", "also look for the volume in this `DIR`")
+	return cmd
 }
 
-// diskUsage counts bytes as du(1) does: holes not at all, and a file with several names once.
-func diskUsage(ctx context.Context, dir string) (used int64, err error) {
-	linked := map[uint64]bool{}
-	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // its pod has just deleted it
-		}
-		if err != nil {
+func removeVolumeCommand(n node) *cobra.Command {
+	var yes bool
+	cmd := &cobra.Command{
+		Use: "remove ID|NAMESPACE/CLAIM", Short: "Delete the files of a deleted or orphaned volume now, and for good",
+		Example: "  cairnctl volumes remove 5f3a09c1\n  cairnctl volumes remove shop/sales --yes",
+		Args:    usage(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			l, _ := n.volumeList() // the trash needs none
+			dirs, _ := l.Scan()    // a disk that fails must not hide the others
+			d, err := volumes.Find(dirs, args[0])
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "This deletes the files of %s (%s) for good.\n", d.ClaimName(), d.State)
+			if err := confirm(cmd, yes, "remove"); err != nil {
+				return err
+			}
+			if d.State != volumes.Deleted { // the node knows best whether a claim has it
+				return n.askVolumes(cmd, volumes.Request{Verb: volumes.Remove, Directory: d.ID})
+			}
+			if err := d.Remove(time.Now()); err != nil {
+				return err
+			}
+			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Removed %s.\n", d.Path)
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return cmd
+}
+
+func createEmptyCommand(n node) *cobra.Command {
+	return &cobra.Command{
+		Use: "create-empty NAMESPACE/CLAIM", Short: "Let a claim whose files are lost start with an empty directory", Long: createEmptyLong,
+		Example: "  cairnctl volumes create-empty shop/sales",
+		Args:    usage(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := n.askVolumes(cmd, volumes.Request{Verb: volumes.CreateEmpty, Claim: args[0]}); err != nil {
+				return err
+			}
+			l, err := n.volumeList()
+			if slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == args[0] && v.NodeGone }) {
+				return n.moveVolume(cmd, args[0], l.Node)
+			}
+			return err
+		},
+	}
+}
+
+func moveVolumeCommand(n node) *cobra.Command {
+	return &cobra.Command{
+		Use: "move NAMESPACE/CLAIM NODE", Short: "Bind a volume to the node that has its disk now", Long: moveVolumeLong,
+		Example: "  cairnctl volumes move shop/sales till-08",
+		Args:    usage(cobra.ExactArgs(2)),
+		RunE:    func(cmd *cobra.Command, args []string) error { return n.moveVolume(cmd, args[0], args[1]) },
+	}
+}
+
+func (n node) askVolumes(cmd *cobra.Command, r volumes.Request) (err error) {
+	if r.Dir != "" {
+		if r.Dir, err = filepath.Abs(r.Dir); err != nil {
 			return err
 		}
-		file := info.Sys().(*syscall.Stat_t)
-		if !linked[file.Ino] {
-			used += file.Blocks * 512
-		}
-		if file.Nlink > 1 {
-			linked[file.Ino] = true
-		}
-		return ctx.Err()
-	})
-	return used, err
+	}
+	message, err := volumes.Ask(cmd.Context(), filepath.Join(n.root, volumes.Socket), r)
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
+	return err
 }
 
-func printVolumes(w io.Writer, all volumes) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "NAMESPACE\tCLAIM\tUSED\tVOLUME")
-	for _, v := range all.Volumes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.Name)
+// moveVolume returns when this machine's status knows of the move, or after some seconds.
+func (n node) moveVolume(cmd *cobra.Command, claimName, to string) error {
+	namespace, claim, _ := strings.Cut(claimName, "/")
+	if namespace == "" || claim == "" {
+		return usageError{fmt.Errorf("a claim must be given as NAMESPACE/CLAIM, not %q", claimName)}
 	}
-	fmt.Fprintf(t, "\n%.1f of %.1f GiB are free in %s.\n", float64(all.FreeBytes)/(1<<30), float64(all.SizeBytes)/(1<<30), all.Dir)
+	if _, err := askControl(cmd.Context(), n, func(c *controlapi.Client, ctx context.Context) (any, error) {
+		return nil, c.MoveVolume(ctx, controlapi.MoveRequest{Namespace: namespace, Claim: claim, Node: to})
+	}); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
+	defer cancel()
+	_ = retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool { // the move is done either way
+		l, _ := n.volumeList()
+		return slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == claimName && v.Node == to })
+	})
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "The volume of %s is bound to %s.\n", claimName, to)
+	return err
+}
+
+// volumeList returns the node's list. Without one, and with an error, it has only the default directory.
+func (n node) volumeList() (volumes.List, error) {
+	l, err := volumes.Load(filepath.Join(n.root, volumes.ListPath))
+	if errors.Is(err, fs.ErrNotExist) {
+		err = nil
+	}
+	return l.With(filepath.Join(n.root, volumes.Dir)), err
+}
+
+// describeVolumes returns the volumes' part of the status, or nil if there is nothing to say.
+func (n node) describeVolumes(ctx context.Context) *status.Volumes {
+	looked := make(chan status.Volumes, 1)
+	go func() {
+		l, err := n.volumeList()
+		found := status.Volumes{Warnings: l.Warnings}
+		if err != nil {
+			found.Warnings = append(found.Warnings, err.Error())
+		}
+		if l.Node != "" {
+			for _, p := range l.Problems() {
+				found.Problems = append(found.Problems, status.VolumeProblem(p))
+			}
+		}
+		looked <- found
+	}()
+	ctx, cancel := context.WithTimeout(ctx, lookLimit)
+	defer cancel()
+	select {
+	case found := <-looked:
+		if len(found.Problems)+len(found.Warnings) == 0 {
+			return nil
+		}
+		return &found
+	case <-ctx.Done():
+		return &status.Volumes{Problems: []status.VolumeProblem{{Text: "a disk with volumes does not answer", Advice: "Check the disk or the file server."}}}
+	}
+}
+
+func printVolumeStatus(w io.Writer, v *status.Volumes) {
+	if v == nil {
+		return
+	}
+	fmt.Fprint(w, "\nPROBLEMS OF VOLUMES\n")
+	for _, p := range v.Problems {
+		fmt.Fprintf(w, "%s. %s\n", p.Text, p.Advice)
+	}
+	for _, text := range v.Warnings {
+		fmt.Fprintln(w, text)
+	}
+}
+
+func (n node) reportVolumes(ctx context.Context, args []string) (volumeReport, error) {
+	r := volumeReport{Volumes: []volume{}, Status: n.describeVolumes(ctx)}
+	l, _ := n.volumeList() // Status has the error
+	if len(args) > 0 {
+		l.Dirs = args
+	}
+	if _, err := os.ReadDir(l.Dirs[0]); err != nil {
+		return r, fmt.Errorf("%w; see 'cairnctl help volumes'", err)
+	}
+	for i, dir := range l.Dirs {
+		var st syscall.Statfs_t
+		if syscall.Statfs(dir, &st) != nil {
+			continue // the nodePath of other machines
+		}
+		disk := volumeDisk{dir, int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize)}
+		if i == 0 {
+			r.volumeDisk = disk
+		} else {
+			r.OtherDisks = append(r.OtherDisks, disk)
+		}
+	}
+	dirs, unreadable := l.Scan()
+	for _, d := range dirs {
+		used, err := volumes.DiskUsage(ctx, d.Path)
+		if err != nil {
+			return r, err
+		}
+		r.Volumes = append(r.Volumes, volume{d, used})
+	}
+	if unreadable != nil {
+		return r, finding{unreadable}
+	}
+	return r, nil
+}
+
+func printVolumes(w io.Writer, r volumeReport) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(t, "NAMESPACE\tCLAIM\tUSED\tID\tSTATE")
+	for _, v := range r.Volumes {
+		state := string(v.State)
+		if v.State == volumes.Deleted {
+			state += fmt.Sprintf(" %s, %s left", v.Deleted.Format("2006-01-02 15:04"), status.Seconds(v.HoursLeft*3600).Rough())
+		}
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.ID, state)
+	}
+	fmt.Fprintln(t)
+	for _, d := range append([]volumeDisk{r.volumeDisk}, r.OtherDisks...) {
+		fmt.Fprintf(t, "%.1f of %.1f GiB are free in %s.\n", float64(d.FreeBytes)/(1<<30), float64(d.SizeBytes)/(1<<30), d.Dir)
+	}
+	printVolumeStatus(t, r.Status)
 	return t.Flush()
 }

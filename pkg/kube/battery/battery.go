@@ -1,7 +1,7 @@
 // Package battery joins the batteries: what a cluster needs beside Kubernetes to be of use. None of them is a pod but Traefik.
 //
 //	dns        names in pods                     the process dns, on each node
-//	storage    the storage class local-path      the process node
+//	storage    the storage class local-path      the process node, and the server that leads the controllers
 //	netpol     NetworkPolicies                   the process node
 //	metrics    the metrics API                   each API server
 //	addon      the manifests directory           the process control, on each server
@@ -38,6 +38,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/battery/ingress"
 	"github.com/cairn-os/cairn/pkg/kube/battery/metrics"
 	"github.com/cairn-os/cairn/pkg/kube/battery/servicelb"
+	"github.com/cairn-os/cairn/pkg/kube/battery/storage"
 	"github.com/cairn-os/cairn/pkg/kube/battery/virtualip"
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -55,6 +56,7 @@ type Server struct {
 
 	metrics  *metrics.Server // nil if it is off
 	balancer *servicelb.Controller
+	volumes  *storage.Controller
 	dynamic  dynamic.Interface
 	applier  *addon.Applier
 	started  chan struct{} // closed when the two above are set
@@ -64,6 +66,7 @@ type Server struct {
 func (s *Server) Install(server *genericapiserver.GenericAPIServer, shared informers.SharedInformerFactory) (err error) {
 	s.started = make(chan struct{})
 	s.balancer = servicelb.New(shared, s.virtualIP())
+	s.volumes = storage.NewController(shared, !s.Cluster.Disabled(enabled.Storage), s.Log)
 	if !s.Cluster.Disabled(enabled.Metrics) {
 		s.metrics, err = metrics.Install(server, shared)
 	}
@@ -120,7 +123,7 @@ func (s *Server) Controllers() []control.Controller {
 	}
 	return []control.Controller{
 		controller("batteries", s.applyObjects), controller("load balancer", s.balance), controller("charts", s.installCharts),
-		controller("virtual IP", s.holdAddress), controller("kept objects", s.reviewKept),
+		controller("virtual IP", s.holdAddress), controller("kept objects", s.reviewKept), controller("volumes", s.keepVolumes),
 	}
 }
 
@@ -152,6 +155,10 @@ func (s *Server) balance(ctx context.Context, client kubernetes.Interface) error
 		return s.balancer.Withdraw(ctx, client)
 	}
 	return s.balancer.Run(ctx, client)
+}
+
+func (s *Server) keepVolumes(ctx context.Context, client kubernetes.Interface) error {
+	return s.volumes.Run(ctx, client)
 }
 
 func (s *Server) holdAddress(ctx context.Context, _ kubernetes.Interface) error {

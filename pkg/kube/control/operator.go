@@ -16,6 +16,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/rotation"
+	"github.com/cairn-os/cairn/pkg/kube/battery/storage"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
@@ -82,6 +83,13 @@ func (op *operator) routes() http.Handler {
 			return nil, err
 		}
 		return op.machines.Approve(r.Context(), request)
+	})
+	handle("POST /v1/volumes/move", func(r *http.Request) (any, error) {
+		var request controlapi.MoveRequest
+		if err := decode(r, &request); err != nil {
+			return nil, err
+		}
+		return nil, storage.Move(r.Context(), op.client, request.Namespace, request.Claim, request.Node)
 	})
 	handle("POST /v1/kubeconfig", func(r *http.Request) (any, error) {
 		var request controlapi.KubeconfigRequest

@@ -91,6 +91,11 @@ func (c *Client) RemoveMachine(ctx context.Context, name string) error {
 	return c.exchange(ctx, http.MethodDelete, "/v1/machines/"+url.PathEscape(name), nil, nil)
 }
 
+// MoveVolume binds the volume of a claim to another node. It copies no files.
+func (c *Client) MoveVolume(ctx context.Context, r MoveRequest) error {
+	return c.exchange(ctx, http.MethodPost, "/v1/volumes/move", r, nil)
+}
+
 // Certificates lists the certificates of the server.
 func (c *Client) Certificates(ctx context.Context) ([]Certificate, error) {
 	var all []Certificate

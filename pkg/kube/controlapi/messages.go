@@ -38,6 +38,13 @@ type KubeconfigRequest struct {
 	Server string        `json:"server,omitempty"` // URL; empty: the server's own, by its primary address
 }
 
+// MoveRequest asks to bind the volume of a claim to another node.
+type MoveRequest struct {
+	Namespace string `json:"namespace"`
+	Claim     string `json:"claim"`
+	Node      string `json:"node"`
+}
+
 // Cluster is the state of the cluster as one server sees it. A part that the server could not find out is empty, and Problems says why.
 type Cluster struct {
 	Nodes   []Node            `json:"nodes"`

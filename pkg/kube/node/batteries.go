@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/kube/battery/enabled"
 	"github.com/cairn-os/cairn/pkg/kube/battery/netpol"
 	"github.com/cairn-os/cairn/pkg/kube/battery/storage"
@@ -32,7 +33,14 @@ func (n *node) runBatteries(ctx context.Context) error {
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error { return on.Watch(ctx, n.client) })
 	if on.Has(enabled.Storage) {
-		parts.Go(func() error { storage.Run(ctx, n.client, n.Name); return nil })
+		parts.Go(func() error {
+			return storage.Run(ctx, storage.Options{
+				Client: n.client, Node: n.Name, Server: n.Role == membership.Server,
+				Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log,
+			})
+		})
+	} else if err := volumes.Retire(volumes.ListPath); err != nil {
+		n.log.Warn("list of volumes not cleared", "error", err)
 	}
 	parts.Go(func() error {
 		if on.Has(enabled.NetworkPolicy) {
@@ -41,6 +49,12 @@ func (n *node) runBatteries(ctx context.Context) error {
 		return netpol.Remove(ctx)
 	})
 	return parts.Wait()
+}
+
+// sweepTrash removes deleted volumes until ctx ends. It needs no API server: a full disk may be why none answers.
+func (n *node) sweepTrash(ctx context.Context) error {
+	volumes.KeepSweeping(ctx, n.log)
+	return nil
 }
 
 // awaitNames returns when this machine's DNS knows the cluster's Services, or after 15 s. Pods would start a moment earlier otherwise, and

@@ -156,6 +156,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"declarations": n.afterServer(forever, n.declare),
 		"batteries":    n.afterServer(forever, n.runBatteries),
 		"address":      n.keepAddress,
+		"trash":        n.sweepTrash,
 		"images":       n.afterServer(forever, foreignimage.Watcher{Node: n.Name, Containerd: n.Containerd, API: n.client, Log: n.log}.Run),
 		"readiness": func(ctx context.Context) error {
 			if err := n.awaitReady(ctx, begin); err != nil {

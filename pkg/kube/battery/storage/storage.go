@@ -1,59 +1,72 @@
 // Package storage makes the volumes of the class local-path: directories on the node where their first pod runs. Each node does that
 // for itself, so there are no helper pods. Names and behaviour are those of Rancher's local-path-provisioner in k3s.
 //
-// A directory is removed only when its PersistentVolume is released. Directories without one stay: after the restore of an older
-// snapshot they hold the newest data.
+// A directory goes to the trash only when its PersistentVolume is released. Directories without one stay: after the restore of an older
+// snapshot they hold the newest data. Package volumes handles the directories; this one handles the objects.
+//
+//	provisioner, node, requests   in the process node: new and released volumes, the volumes.List, and what cairnctl asks for
+//	controller, move              on a server: what a node has no right to do
 package storage
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/equality"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
 	"k8s.io/utils/ptr"
-	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
 
-	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 )
 
-// Dir holds a node's volumes, unless their class has the parameter nodePath.
-const Dir = "/var/lib/cairn/storage"
+const (
+	provisionerName = "rancher.io/local-path"
+	defaultClass    = "local-path"
+	nodePath        = "nodePath" // the parameter of a class
 
-// Run makes and removes the volumes of a node until ctx ends. It never gives up on one.
-func Run(ctx context.Context, client kubernetes.Interface, node string) {
-	controller.NewProvisionController(ctx, client, "rancher.io/local-path", provisioner{node, Dir}, controller.LeaderElection(false),
-		controller.Threadiness(1), controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0)).Run(ctx)
-}
+	// Annotations of Kubernetes.
+	provisionedBy = "pv.kubernetes.io/provisioned-by"
+	selectedNode  = "volume.kubernetes.io/selected-node"
 
-type provisioner struct{ node, dir string }
-
-var (
-	_ controller.Qualifier     = provisioner{}
-	_ controller.DeletionGuard = provisioner{}
+	// createClaim is on a restored volume whose claim the Controller is to create. It has the claim's labels and annotations.
+	createClaim = "cairn-os.io/create-claim"
+	// claimError is beside it, and says why the Controller could not.
+	claimError = "cairn-os.io/claim-error"
 )
 
-func (p provisioner) affinity() *corev1.VolumeNodeAffinity {
+func affinity(node string) *corev1.VolumeNodeAffinity {
 	return &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: []corev1.NodeSelectorTerm{{
-		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{p.node}}},
+		MatchExpressions: []corev1.NodeSelectorRequirement{{Key: corev1.LabelHostname, Operator: corev1.NodeSelectorOpIn, Values: []string{node}}},
 	}}}}
 }
 
-// ShouldProvision also takes claims without a node. The library passes those on only if their class binds at once, which is an error.
-func (p provisioner) ShouldProvision(_ context.Context, c *corev1.PersistentVolumeClaim) bool {
-	node := c.Annotations["volume.kubernetes.io/selected-node"]
-	return node == p.node || node == ""
+// hostnames returns the places in a volume's affinity that name a node.
+func hostnames(v *corev1.PersistentVolume) (all []*string) {
+	if v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
+		return nil
+	}
+	for _, term := range v.Spec.NodeAffinity.Required.NodeSelectorTerms {
+		for _, e := range slices.Concat(term.MatchExpressions, term.MatchFields) {
+			namesNodes := e.Key == corev1.LabelHostname || e.Key == "metadata.name"
+			if !namesNodes || e.Operator != corev1.NodeSelectorOpIn {
+				continue
+			}
+			for i := range e.Values {
+				all = append(all, &e.Values[i])
+			}
+		}
+	}
+	return all
 }
 
-func (p provisioner) ShouldDelete(_ context.Context, v *corev1.PersistentVolume) bool {
-	return directory(v) != "" && equality.Semantic.DeepEqual(v.Spec.NodeAffinity, p.affinity())
+// nodeOf returns the one node that a volume is bound to, or "".
+func nodeOf(v *corev1.PersistentVolume) string {
+	if names := hostnames(v); len(names) == 1 {
+		return *names[0]
+	}
+	return ""
 }
 
 // directory returns the path of a volume, or "". Those of a cluster that was taken over from k3s are host paths.
@@ -61,52 +74,63 @@ func directory(v *corev1.PersistentVolume) string {
 	return cmp.Or(ptr.Deref(v.Spec.Local, corev1.LocalVolumeSource{}).Path, ptr.Deref(v.Spec.HostPath, corev1.HostPathVolumeSource{}).Path)
 }
 
-func (p provisioner) Provision(_ context.Context, o controller.ProvisionOptions) (*corev1.PersistentVolume, controller.ProvisioningState, error) {
-	path, err := p.create(o)
-	if err != nil {
-		return nil, controller.ProvisioningFinished, err
-	}
-	return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: o.PVName}, Spec: corev1.PersistentVolumeSpec{
-		PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: path}},
-		PersistentVolumeReclaimPolicy: ptr.Deref(o.StorageClass.ReclaimPolicy, corev1.PersistentVolumeReclaimDelete),
-		MountOptions:                  o.StorageClass.MountOptions,
-		AccessModes:                   o.PVC.Spec.AccessModes,
-		Capacity:                      corev1.ResourceList{corev1.ResourceStorage: o.PVC.Spec.Resources.Requests[corev1.ResourceStorage]},
-		NodeAffinity:                  p.affinity(),
-	}}, controller.ProvisioningFinished, nil
+// isLocalPath reports whether v is a directory on one node that this provisioner, or that of k3s, is in charge of.
+func isLocalPath(v *corev1.PersistentVolume) bool {
+	return v.Annotations[provisionedBy] == provisionerName && directory(v) != "" && nodeOf(v) != ""
 }
 
-// create makes the directory of a volume. It is on the disk before the cluster learns of it.
-func (p provisioner) create(o controller.ProvisionOptions) (string, error) {
-	if o.SelectedNodeName != p.node {
-		return "", fmt.Errorf("the StorageClass %s needs volumeBindingMode: WaitForFirstConsumer", o.StorageClass.Name)
-	}
-	if o.PVC.Spec.Selector != nil || o.PVC.Spec.DataSourceRef != nil {
-		return "", errors.New("a local volume begins empty; remove selector and dataSource from the claim")
-	}
-	for _, mode := range o.PVC.Spec.AccessModes {
-		if mode != corev1.ReadWriteOnce && mode != corev1.ReadWriteOncePod {
-			return "", fmt.Errorf("a local volume is on one node and cannot be %s; use ReadWriteOnce, or a volume on a file server", mode)
-		}
-	}
-	dir := p.dir
-	for name, value := range o.StorageClass.Parameters {
-		if name != "nodePath" || !filepath.IsAbs(value) {
-			return "", fmt.Errorf("the StorageClass %s has the parameter %s: %s; want only nodePath, with an absolute path", o.StorageClass.Name, name, value)
-		}
-		dir = value
-	}
-	// dir must exist: a missing nodePath is a disk that is not mounted.
-	path := filepath.Join(dir, fmt.Sprintf("%.255s", o.PVName+"_"+o.PVC.Namespace+"_"+o.PVC.Name))
-	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
-		return "", err
-	}
-	return path, errors.Join(os.Chmod(path, 0o777), atomicfile.SyncDir(path), atomicfile.SyncDir(dir))
+func describe(v *corev1.PersistentVolume) volumes.Volume {
+	ref := ptr.Deref(v.Spec.ClaimRef, corev1.ObjectReference{})
+	return volumes.Volume{Name: v.Name, Namespace: ref.Namespace, Claim: ref.Name, Node: nodeOf(v), Path: directory(v)}
 }
 
-func (p provisioner) Delete(_ context.Context, v *corev1.PersistentVolume) error {
-	if name := filepath.Base(directory(v)); name != v.Name && !strings.HasPrefix(name, v.Name+"_") {
-		return fmt.Errorf("%s was not made for this volume and stays; delete the PersistentVolume yourself", directory(v))
+// isBound reports whether the two name each other. Their phases follow a moment later.
+func isBound(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	if v == nil || c == nil || v.Spec.ClaimRef == nil {
+		return false
 	}
-	return os.RemoveAll(directory(v))
+	return c.Spec.VolumeName == v.Name && v.Spec.ClaimRef.UID == c.UID
+}
+
+// usesClaim reports whether a pod of the claim's namespace mounts it.
+func usesClaim(pod *corev1.Pod, claim string) bool {
+	return slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool {
+		if v.Ephemeral != nil {
+			return pod.Name+"-"+v.Name == claim
+		}
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == claim
+	})
+}
+
+// keptAnnotations returns the annotations that a restored claim gets back: without them it would drop out of backups, and Helm would
+// refuse it. A node supplies them, so those that steer Kubernetes are left out.
+func keptAnnotations(all map[string]string) map[string]string {
+	kept := map[string]string{}
+	for key, value := range all {
+		if key == volumes.BackupAnnotation || key == "helm.sh/resource-policy" || strings.HasPrefix(key, "meta.helm.sh/") {
+			kept[key] = value
+		}
+	}
+	return kept
+}
+
+// backupWarning returns why a claim's annotation for backups has no effect, or "". v is the volume that the claim names, or nil.
+func backupWarning(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) string {
+	value, annotated := c.Annotations[volumes.BackupAnnotation]
+	switch {
+	case !annotated || value == "false":
+		return ""
+	case value != "true":
+		return fmt.Sprintf(`the claim %s/%s is in no backup: %s must be "true" or "false", not %.40q`, c.Namespace, c.Name, volumes.BackupAnnotation, value)
+	case v != nil && !isLocalPath(v):
+		return fmt.Sprintf("the claim %s/%s is in no backup: %s works only for local-path volumes", c.Namespace, c.Name, volumes.BackupAnnotation)
+	}
+	return ""
+}
+
+// cached returns the object with that key in an informer's store, or nil.
+func cached[T any](i cache.SharedIndexInformer, key string) *T {
+	object, _, _ := i.GetStore().GetByKey(key) // a store has no errors
+	found, _ := object.(*T)
+	return found
 }

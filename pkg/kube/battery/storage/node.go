@@ -1,0 +1,204 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	coreinformers "k8s.io/client-go/informers/core/v1"
+	storageinformers "k8s.io/client-go/informers/storage/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
+	"k8s.io/utils/ptr"
+	"sigs.k8s.io/sig-storage-lib-external-provisioner/v13/controller"
+
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/kube/changes"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
+)
+
+const (
+	// settle is how long the node collects changes before it writes its list. A new volume brings about ten.
+	settle = 300 * time.Millisecond
+	// recheck is how often the node repeats a write that may have failed.
+	recheck = time.Minute
+)
+
+// Options describe a node and say where its files are.
+type Options struct {
+	Client   kubernetes.Interface // with the kubelet's rights
+	Node     string
+	Server   bool // the node also looks for volumes whose Node is gone
+	Dir      string
+	ListPath string
+	Socket   string
+	Log      *slog.Logger
+}
+
+// node is what one machine knows of the cluster's volumes.
+type node struct {
+	Options
+	volumes, claims, classes cache.SharedIndexInformer
+	nodes                    cache.SharedIndexInformer // nil on an agent
+
+	changing sync.Mutex // held while a request moves directories
+	saving   sync.Mutex // held while the list is made and written
+}
+
+// Run makes and removes the volumes of a node, keeps its volumes.List and answers cairnctl, until ctx ends. It never gives up on a volume.
+func Run(ctx context.Context, o Options) error {
+	n := &node{
+		Options: o,
+		volumes: coreinformers.NewPersistentVolumeInformer(o.Client, controller.DefaultResyncPeriod, cache.Indexers{}),
+		claims:  coreinformers.NewPersistentVolumeClaimInformer(o.Client, metav1.NamespaceAll, controller.DefaultResyncPeriod, cache.Indexers{}),
+		classes: storageinformers.NewStorageClassInformer(o.Client, 0, cache.Indexers{}),
+	}
+	all := []cache.SharedIndexInformer{n.volumes, n.claims, n.classes}
+	if o.Server {
+		n.nodes = coreinformers.NewNodeInformer(o.Client, 0, cache.Indexers{})
+		all = append(all, n.nodes)
+	}
+	provisioning := controller.NewProvisionController(ctx, o.Client, provisionerName, provisioner{n}, controller.LeaderElection(false),
+		controller.Threadiness(1), controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
+		controller.VolumesInformer(n.volumes), controller.ClaimsInformer(n.claims), controller.ClassesInformer(n.classes))
+	changed, err := changes.Start(ctx, all...)
+	if err != nil {
+		return err
+	}
+	l, err := rootsocket.Listen(o.Socket)
+	if err != nil {
+		return err
+	}
+	var parts sync.WaitGroup
+	defer parts.Wait()
+	defer l.Close()
+	parts.Go(func() { provisioning.Run(ctx) })
+	parts.Go(func() { n.serve(ctx, l) })
+	for {
+		n.save()
+		n.recordClaims()
+		if !changed.Wait(ctx, recheck) || retry.Pause(ctx, settle) != nil {
+			return nil
+		}
+	}
+}
+
+// save writes the list if it has changed.
+func (n *node) save() {
+	n.saving.Lock()
+	defer n.saving.Unlock()
+	if err := n.list().Save(n.ListPath); err != nil {
+		n.Log.Error("list of volumes not written", "error", err)
+	}
+}
+
+// list returns what the caches say now.
+func (n *node) list() volumes.List {
+	l := volumes.List{Node: n.Node}
+	for _, pv := range changes.List[corev1.PersistentVolume](n.volumes) {
+		if directory(pv) == "" {
+			continue
+		}
+		v := describe(pv)
+		claim := cached[corev1.PersistentVolumeClaim](n.claims, v.ClaimName())
+		switch {
+		case isLocalPath(pv) && isBound(pv, claim):
+			v.Backup = claim.Annotations[volumes.BackupAnnotation] == "true"
+			v.NodeGone = n.isGone(v.Node)
+			l.Volumes = append(l.Volumes, v)
+		case v.Node == n.Node || v.Node == "":
+			l.Unbound = append(l.Unbound, v)
+		}
+	}
+	for _, c := range changes.List[corev1.PersistentVolumeClaim](n.claims) {
+		if c.Spec.VolumeName == "" && c.Annotations[selectedNode] == n.Node {
+			l.Waiting = append(l.Waiting, c.Namespace+"/"+c.Name)
+		}
+		if warning := backupWarning(c, cached[corev1.PersistentVolume](n.volumes, c.Spec.VolumeName)); warning != "" && n.Server {
+			l.Warnings = append(l.Warnings, warning)
+		}
+	}
+	byClaim := func(a, b volumes.Volume) int {
+		return cmp.Or(cmp.Compare(a.ClaimName(), b.ClaimName()), cmp.Compare(a.Name, b.Name))
+	}
+	slices.SortFunc(l.Volumes, byClaim)
+	slices.SortFunc(l.Unbound, byClaim)
+	slices.Sort(l.Waiting)
+	slices.Sort(l.Warnings)
+	for _, dir := range n.dirs(l) {
+		l = l.With(dir)
+	}
+	return l.With(n.Dir)
+}
+
+// isGone reports whether this is a server, and the cluster has no Node of that name. The own Node may not be registered yet.
+func (n *node) isGone(name string) bool {
+	if n.nodes == nil || name == n.Node {
+		return false
+	}
+	return cached[corev1.Node](n.nodes, name) == nil
+}
+
+// dirs returns where this machine may have volumes beside Dir, sorted. A place stays after its class is gone, while it has directories.
+func (n *node) dirs(l volumes.List) []string {
+	var all []string
+	for _, class := range changes.List[storagev1.StorageClass](n.classes) {
+		if dir := class.Parameters[nodePath]; class.Provisioner == provisionerName && filepath.IsAbs(dir) {
+			all = append(all, filepath.Clean(dir))
+		}
+	}
+	for _, v := range l.Volumes {
+		if v.Node == n.Node && v.MadeByProvisioner() {
+			all = append(all, filepath.Dir(v.Path))
+		}
+	}
+	before, _ := volumes.Load(n.ListPath) // there may be none
+	for _, dir := range before.Dirs {
+		if dir == n.Dir || slices.Contains(all, dir) {
+			continue
+		}
+		if left, _ := (volumes.List{Dirs: []string{dir}}).Scan(); len(left) > 0 {
+			all = append(all, dir)
+		}
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// recordClaims writes each claim of this node to its directory. The claim is gone when its volume is released.
+func (n *node) recordClaims() {
+	for _, pv := range changes.List[corev1.PersistentVolume](n.volumes) {
+		v := describe(pv)
+		claim := cached[corev1.PersistentVolumeClaim](n.claims, v.ClaimName())
+		own := isLocalPath(pv) && v.Node == n.Node
+		if !own || !isBound(pv, claim) {
+			continue
+		}
+		record := recordOf(claim)
+		record.Retain = pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
+		if err := volumes.WriteClaim(v.Path, record); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			n.Log.Debug("claim not recorded at its directory", "claim", v.ClaimName(), "error", err) // not all file systems can
+		}
+	}
+}
+
+func recordOf(c *corev1.PersistentVolumeClaim) volumes.Claim {
+	record := volumes.Claim{
+		Namespace: c.Namespace, Name: c.Name, Class: ptr.Deref(c.Spec.StorageClassName, ""), Size: c.Spec.Resources.Requests.Storage().String(),
+		Labels: c.Labels, Annotations: keptAnnotations(c.Annotations),
+	}
+	for _, mode := range c.Spec.AccessModes {
+		record.AccessModes = append(record.AccessModes, string(mode))
+	}
+	return record
+}
