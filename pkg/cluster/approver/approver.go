@@ -248,6 +248,13 @@ func (a *Approver) askFormer(former []join.NodeRecord, request item, addresses [
 	return nil, nil
 }
 
+// wasCalled reports whether the machine of node had that name before. It keeps its addresses under the new one.
+func wasCalled(records []join.NodeRecord, node, name string) bool {
+	return slices.ContainsFunc(records, func(r join.NodeRecord) bool {
+		return r.Name == node && slices.ContainsFunc(r.Former, func(f join.FormerName) bool { return f.Name == name })
+	})
+}
+
 // common returns the addresses that are in both lists.
 func common(all, others []netip.Addr) []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(all), func(x netip.Addr) bool { return !slices.Contains(others, x) })
@@ -302,7 +309,7 @@ func (a *Approver) others(ctx context.Context, records []join.NodeRecord, node s
 	isServer := map[string]bool{}
 	for _, r := range records {
 		isServer[r.Name] = r.Role == membership.Server
-		if r.Name == node {
+		if r.Name == node || wasCalled(records, node, r.Name) {
 			continue
 		}
 		if r.Role != membership.Server && !alive[r.Name] && now.Sub(r.Joined) >= silence && heard {

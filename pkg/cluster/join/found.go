@@ -26,6 +26,8 @@ type FoundOptions struct {
 	Settings   membership.Settings
 	Node       string
 	Identity   string // see Identity
+	// FormerIdentities are those of membership.Membership.
+	FormerIdentities []string
 	// CAFile is the server-ca's certificate. Found warns if a token names another one.
 	CAFile string
 	Log    *slog.Logger // nil: none
@@ -55,7 +57,7 @@ func Found(ctx context.Context, client kubernetes.Interface, f FoundOptions) err
 	if err := f.keepConfigToken(ctx, client, token.ConfigAgent, f.AgentToken, membership.Agent); err != nil {
 		return err
 	}
-	return Record(ctx, client, f.Node, f.Identity, membership.Server)
+	return Record(ctx, client, f.Node, f.Identity, membership.Server, f.FormerIdentities...)
 }
 
 // createBuiltIn makes a token that each cluster has, unless it exists.

@@ -76,14 +76,31 @@ func (j Joiner) resumeServer(ctx context.Context, m *membership.Membership) erro
 			return err
 		}
 	}
-	if m.Node == j.Node {
-		return nil
-	}
-	if err := checkNodeName(j.Node); err != nil {
+	return j.followServer(m)
+}
+
+// followServer saves the membership if the server has a new name, or a new identity as after a restore. The control plane finds
+// the Nodes of earlier names by the identities; see FormerName.
+func (j Joiner) followServer(m *membership.Membership) error {
+	identity, err := Identity(j.Dir)
+	if err != nil {
 		return err
 	}
-	j.Log.Warn("join: this server has a new name; remove the old node with kubectl", "was", m.Node, "is", j.Node)
-	m.Node = j.Node
+	renamed := m.Node != j.Node
+	newIdentity := m.Identity != "" && m.Identity != identity
+	if !renamed && !newIdentity {
+		return nil
+	}
+	if renamed {
+		if err := checkNodeName(j.Node); err != nil {
+			return err
+		}
+		j.Log.Warn("join: this server has a new name; its volumes move to the new Node, and the old one is deleted", "was", m.Node, "is", j.Node)
+		m.Node = j.Node
+	}
+	if newIdentity {
+		m.FormerIdentities = append(m.FormerIdentities, m.Identity)
+	}
 	return j.save(m)
 }
 

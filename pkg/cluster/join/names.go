@@ -85,7 +85,11 @@ func (s *Server) take(ctx context.Context, c claim) error {
 		if err != nil {
 			return nil, err
 		}
-		r := c.keep(have)
+		r := c.record
+		if r.Former, err = formerNames(ctx, s.Client, r, nil); err != nil {
+			return nil, err
+		}
+		r = r.keep(have)
 		r.heard = h.lease
 		return r.fill(old), nil
 	})

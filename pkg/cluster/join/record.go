@@ -3,6 +3,7 @@ package join
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -27,6 +28,8 @@ const (
 	keyHeard     = "heard"     // see record.heard
 
 	keyAuthorities = "authorities" // see NodeRecord.Authorities
+	keyFormer      = "former"      // NodeRecord.Former, as JSON
+	keyInherited   = "inherited"   // see record.inherited
 )
 
 // maxClientKeys is how many of a node's client keys count: the one in use, its successor, and one whose certificate got lost
@@ -50,6 +53,8 @@ type NodeRecord struct {
 	// Authorities says how far the machine has followed while the cluster's authorities are replaced. A server writes its own
 	// mark. For an agent or a witness it is the BundleHash of the server-ca that it has; see Renewer.Follow.
 	Authorities string
+	// Former are the machine's earlier names whose Nodes have not been cleared away yet.
+	Former []FormerName
 }
 
 // record is a NodeRecord with what only this package needs.
@@ -57,6 +62,8 @@ type record struct {
 	NodeRecord
 	heard   string // resourceVersion of the node's Lease when the machine got the name; empty: there was none
 	version string // of the Secret
+	// inherited says that the machine took the name over from another one.
+	inherited bool
 }
 
 // ReadNode reads the Secret of a node's name. It returns nil for nil, and an error for a Secret of another type.
@@ -89,13 +96,17 @@ func recordIn(s *corev1.Secret) (*record, error) {
 	if all := strings.Fields(string(s.Data[keyClientKey])); len(all) > 0 {
 		keys = all[:min(len(all), maxClientKeys)]
 	}
+	var former []FormerName
+	if json.Unmarshal(s.Data[keyFormer], &former) != nil {
+		former = nil
+	}
 	return &record{
 		NodeRecord: NodeRecord{
 			Name: strings.TrimPrefix(s.Name, NodePrefix), Identity: string(s.Data[keyIdentity]),
 			Role: membership.Role(s.Data[keyRole]), Joined: joined, Addresses: addresses, ClientKeys: keys,
-			Authorities: string(s.Data[keyAuthorities]),
+			Authorities: string(s.Data[keyAuthorities]), Former: former,
 		},
-		heard: string(s.Data[keyHeard]), version: s.ResourceVersion,
+		heard: string(s.Data[keyHeard]), version: s.ResourceVersion, inherited: len(s.Data[keyInherited]) > 0,
 	}, nil
 }
 
@@ -115,15 +126,25 @@ func (r record) fill(s *corev1.Secret) *corev1.Secret {
 			s.Data[key] = []byte(text)
 		}
 	}
+	if len(r.Former) > 0 {
+		s.Data[keyFormer], _ = json.Marshal(r.Former) // fails only for a year beyond 9999
+	}
+	if r.inherited {
+		s.Data[keyInherited] = []byte("true")
+	}
 	return s
 }
 
 // keep takes over from the old record what is still true of the same machine. The machine reports its authorities anew.
 func (r record) keep(have *record) record {
-	if have == nil || have.Identity != r.Identity {
+	if have == nil {
 		return r
 	}
-	r.ClientKeys = have.ClientKeys
+	if have.Identity != r.Identity {
+		r.inherited = true
+		return r
+	}
+	r.ClientKeys, r.Former, r.inherited = have.ClientKeys, have.Former, have.inherited
 	if len(r.Addresses) == 0 {
 		r.Addresses = have.Addresses
 	}
@@ -189,8 +210,8 @@ func edit(ctx context.Context, client kubernetes.Interface, node string, apply f
 }
 
 // Record writes that a server has its name. It asks nobody, also after the name changed. The rest of the machine's record
-// stays.
-func Record(ctx context.Context, client kubernetes.Interface, node, identity string, role membership.Role) error {
+// stays. formerIdentities are those of membership.Membership.
+func Record(ctx context.Context, client kubernetes.Interface, node, identity string, role membership.Role, formerIdentities ...string) error {
 	return change(ctx, client, NodePrefix+node, func(s *corev1.Secret) (*corev1.Secret, error) {
 		have, err := recordIn(s)
 		if err != nil {
@@ -200,6 +221,9 @@ func Record(ctx context.Context, client kubernetes.Interface, node, identity str
 			return s, nil
 		}
 		r := record{NodeRecord: NodeRecord{Name: node, Identity: identity, Role: role, Joined: time.Now()}}
+		if r.Former, err = formerNames(ctx, client, r, formerIdentities); err != nil {
+			return nil, err
+		}
 		return r.keep(have).fill(s), nil
 	})
 }

@@ -438,6 +438,10 @@ func TestRenamedAgent(t *testing.T) {
 	if c.identityOf("new") != c.identityOf("old") {
 		t.Error("the identity changed with the name")
 	}
+	r, err := getRecord(t.Context(), c.client, "new")
+	if err != nil || len(r.Former) != 1 || r.Former[0].Name != "old" {
+		t.Errorf("record %+v, %v; want the former name old", r, err)
+	}
 }
 
 func TestRenew(t *testing.T) {

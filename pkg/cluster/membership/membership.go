@@ -53,6 +53,8 @@ type Membership struct {
 	// Identity is the hash of the identity that the machine joined with. A machine that has lost that identity since is a stranger
 	// to the cluster. Empty: not known.
 	Identity string `json:"identity,omitempty"`
+	// FormerIdentities are those that a server had before it was restored on another disk, or its identity was damaged.
+	FormerIdentities []string `json:"formerIdentities,omitempty"`
 	// ServerToken is the token.Mark of the token that an agent joined by, if that admits servers as well.
 	ServerToken string `json:"serverToken,omitempty"`
 }

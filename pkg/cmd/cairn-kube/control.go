@@ -28,7 +28,7 @@ import (
 func (d *daemon) controlOptions(m *membership.Membership) (control.Options, error) {
 	o := control.DefaultOptions(m.Node)
 	c := d.cfg.Cairn.Cluster
-	o.Settings, o.Joined = m.Settings, !m.Founded
+	o.Settings, o.Joined, o.FormerIdentities = m.Settings, !m.Founded, m.FormerIdentities
 	o.Interface, o.NodeIPs, o.SANs = c.NodeInterface, c.NodeIPs(), slices.Concat(c.TLSSANs, c.ExternalIP)
 	o.Life, o.ClockFloor = c.Life(), d.floor
 	o.Arguments = control.Arguments{APIServer: c.KubeAPIServerArgs, ControllerManager: c.KubeControllerManagerArgs, Scheduler: c.KubeSchedulerArgs}

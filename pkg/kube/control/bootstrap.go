@@ -84,7 +84,7 @@ func (p *plane) bootstrap(ctx context.Context) error {
 	if o.Founding != nil {
 		err := join.Found(ctx, client, join.FoundOptions{
 			Token: o.Founding.Token, AgentToken: o.Founding.AgentToken, Identity: o.Identity, Settings: o.Settings, Node: o.Node,
-			CAFile: o.authority(pki.ServerCA), Log: p.log,
+			CAFile: o.authority(pki.ServerCA), FormerIdentities: o.FormerIdentities, Log: p.log,
 		})
 		if err != nil {
 			return fmt.Errorf("found the cluster: %w", err)
@@ -98,7 +98,7 @@ func recordSelf(ctx context.Context, client kubernetes.Interface, o Options) err
 	if o.Identity == "" {
 		return nil
 	}
-	if err := join.Record(ctx, client, o.Node, o.Identity, membership.Server); err != nil {
+	if err := join.Record(ctx, client, o.Node, o.Identity, membership.Server, o.FormerIdentities...); err != nil {
 		return fmt.Errorf("record the own node: %w", err)
 	}
 	if err := join.SetAddresses(ctx, client, o.Node, o.addresses); err != nil {

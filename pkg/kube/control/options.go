@@ -28,6 +28,8 @@ type Options struct {
 	Settings membership.Settings // the same on all servers
 	Joined   bool                // another server founded the cluster, and gave this one its authorities and keys
 	Identity string              // of the machine, see join.Identity; empty: the cluster gets no record of it
+	// FormerIdentities are those of membership.Membership.
+	FormerIdentities []string
 
 	Interface  string        // whose addresses to use where NodeIPs has none; "": any
 	NodeIPs    []netip.Addr  // the machine's addresses to use, at most one per family; empty: the one of the default route

@@ -37,6 +37,7 @@ func TestCluster(t *testing.T) {
 		{"Identities", (*world).testIdentities},
 		{"ExternalDatastore", (*world).testExternalDatastore},
 		{"Agents", (*world).testAgents},
+		{"Rename", (*world).testRename},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := &world{t: t, server: server, admin: server.Client(t, apiservertest.Admin)}

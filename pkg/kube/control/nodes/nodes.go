@@ -1,5 +1,5 @@
-// Package nodes has two tasks. It applies the labels and taints that machines declare for their Nodes. And it removes a machine from
-// the cluster when its Node is deleted.
+// Package nodes has three tasks. It applies the labels and taints that machines declare for their Nodes. It removes a machine from
+// the cluster when its Node is deleted. And it moves volumes and pods to the new Node of a machine that was renamed; see rename.go.
 //
 // One controller works for the whole cluster, on the server that leads. It keeps its state in the cluster. So it may stop at any
 // moment, and the controller of another server continues.
@@ -83,6 +83,8 @@ type Controller struct {
 	nodes   corelisters.NodeLister
 	secrets corelisters.SecretNamespaceLister
 	said    map[string]said // by Node; only the worker uses it
+	// listening says since when the controller has watched the former names of a Node; only the worker uses it.
+	listening map[string]time.Time
 }
 
 // said is the last Event on a Node.
@@ -109,7 +111,7 @@ func New(o Options) *Controller {
 func (c *Controller) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c.said = map[string]said{}
+	c.said, c.listening = map[string]said{}, map[string]time.Time{}
 	queue := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[key](retrySoon, retryLate))
 	defer queue.ShutDown()
 	stop, err := c.watch(ctx, queue)

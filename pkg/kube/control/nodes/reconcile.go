@@ -30,7 +30,10 @@ func (c *Controller) reconcile(ctx context.Context, k key) error {
 	case !node.DeletionTimestamp.IsZero():
 		return c.remove(ctx, node)
 	}
-	return c.apply(ctx, node)
+	if err := c.apply(ctx, node); err != nil {
+		return err
+	}
+	return c.followRename(ctx, node)
 }
 
 // apply sets the labels and taints that the machine declared.
