@@ -301,6 +301,7 @@ func TestNativeRestoreThree(t *testing.T) {
 
 	does(t, f.machine("north"), "kubectl create configmap later")
 	o.restore(f, "south", backup, "")
+	shows(t, f.machine("north"), "cairnctl store status", `Quorum +no`) // nobody serves the old state
 	o.restore(f, "north", backup, join)
 	o.restore(f, "west", backup, join)
 	isWhole("going back to a backup")

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -37,6 +39,8 @@ const (
 	restoreLock = "/run/cairn/restore.lock"
 	// joinLimit is how long --join waits for the server that was restored first, which may be rebooting.
 	joinLimit = 5 * time.Minute
+	// removeLimit is how long the first server tries to take the others out of the old store.
+	removeLimit = 30 * time.Second
 )
 
 const restoreBackupLong = `Bring a cluster back from a file of "cairnctl backup", on a blank machine or on one of its servers.
@@ -143,6 +147,11 @@ func (r *restorer) stage(ctx context.Context, file string) (restoreResult, error
 		result.Replaced = plan.Replaced()
 	}
 	if c.Cluster && c.Join == "" {
+		if !c.IsNew {
+			if err := r.removeOthers(ctx); err != nil {
+				result.Notes = append(result.Notes, "the other servers may serve the old state until they join: "+err.Error())
+			}
+		}
 		self := machine.Name
 		if c.Membership != nil {
 			self = c.Membership.Node
@@ -292,6 +301,45 @@ func (r *restorer) makeStore(ctx context.Context, dir, snapshot string) error {
 		return fmt.Errorf("build the store: %w: %s", err, lines[len(lines)-1])
 	}
 	return nil
+}
+
+// removeOthers ends the store that is replaced, by making this server its only member. Otherwise the others would keep their quorum,
+// and nodes would see the old state and the restored one in turns.
+func (r *restorer) removeOthers(ctx context.Context) error {
+	st, err := r.storeStatus(ctx)
+	if err != nil || !st.Quorum {
+		return nil // nobody serves it
+	}
+	ctx, cancel := context.WithTimeout(ctx, removeLimit)
+	defer cancel()
+	c := storeapi.Open(r.store)
+	defer c.Close()
+	var last error
+	if retry.Poll(ctx, time.Second, func(ctx context.Context) (done bool) {
+		done, last = removeNext(ctx, c)
+		return done
+	}) != nil {
+		return cmp.Or(last, ctx.Err())
+	}
+	return nil
+}
+
+// removeNext takes one step towards a store whose only member is that of c. Members that are offline go first, so that the quorum
+// lasts.
+func removeNext(ctx context.Context, c *storeapi.Client) (done bool, err error) {
+	st, err := c.Status(ctx)
+	if err != nil {
+		return false, err
+	}
+	if st.Leader != st.ID {
+		return false, c.Lead(ctx, st.ID)
+	}
+	others := slices.DeleteFunc(st.Members, func(m storeapi.Member) bool { return m.ID == st.ID })
+	if len(others) == 0 {
+		return true, nil
+	}
+	offline := slices.IndexFunc(others, func(m storeapi.Member) bool { return !m.Online })
+	return false, c.Remove(ctx, others[max(offline, 0)].ID)
 }
 
 // reboot first stops the store if it is replaced, so that no server joins the old one while the pods end.
