@@ -3,7 +3,9 @@ package runner
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -79,7 +81,7 @@ func (f *fleet) destroy(name string) {
 	must(f.t, os.RemoveAll(filepath.Join(f.dir, name)))
 }
 
-// blank starts a new machine without a configuration, and waits until it has begun its own empty cluster.
+// blank starts a new machine and waits until it is healthy. Without a configuration it has begun an empty cluster of its own then.
 func (f *fleet) blank(s fleetSpec) *Native {
 	f.t.Helper()
 	m := f.mustStart(s)
@@ -335,6 +337,40 @@ func TestNativeRestoreThree(t *testing.T) {
 	isWhole("recovering from a lost quorum")
 }
 
+// TestNativeRestoreSurvivors loses both servers. Their witness survives, and so does an agent that joined after the backup. The
+// owner's key stays on the workstation.
+func TestNativeRestoreSurvivors(t *testing.T) {
+	lane.Require(t, "native")
+	lane.Long(t, "pkg/backup", "pkg/boot/restore")
+	const url = "https://10.88.0.131:6443"
+	witness := fleetSpec{name: "scale", address: "10.88.0.133", config: fmt.Sprintf("cairn: {role: witness, server_url: %q, token: %s}", url, fleetToken)}
+	f, o := newFleet(t, first("left", "10.88.0.131"), server("right", "10.88.0.132", url), witness), newOwner(t)
+	f.startAll()
+	f.waitVoters(within(t, 6*time.Minute), t, "left", "left", "right", "scale")
+	id, err := age.ParseX25519Identity(strings.TrimSpace(string(o.key)))
+	must(t, err)
+	decrypted, err := age.Decrypt(bytes.NewReader(o.backUp(f.machine("left"))), id)
+	must(t, err)
+	backup, err := io.ReadAll(decrypted)
+	must(t, err)
+	f.blank(agent("latecomer", "10.88.0.134", url))
+	f.destroy("left")
+	f.destroy("right")
+
+	for _, name := range []string{"left", "right"} {
+		f.blank(fleetSpec{name: name, address: f.specs[name].address})
+		f.put(name, "/var/tmp/decrypted", backup)
+	}
+	shows(t, f.machine("left"), "cairnctl restore - --yes < /var/tmp/decrypted", `scale: cairnctl store rejoin`)
+	m := f.rebooted("left")
+	shows(t, f.machine("right"), "cairnctl restore - --yes --join "+url+" < /var/tmp/decrypted", `reboots now`)
+	f.rebooted("right")
+	does(t, f.machine("scale"), "cairnctl store rejoin --yes")
+	f.waitVoters(within(t, 6*time.Minute), t, "left", "left", "right", "scale")
+	shows(t, m, "kubectl get nodes latecomer --no-headers", `^latecomer +Ready`)
+	shows(t, f.machine("latecomer"), "cairnctl status", "All is well")
+}
+
 // TestNativeLargeBackup backs up and restores 1 GB of volumes within the memory that a small board has to spare.
 func TestNativeLargeBackup(t *testing.T) {
 	lane.Require(t, "native")
@@ -360,7 +396,12 @@ func TestNativeLargeBackup(t *testing.T) {
 	}
 	does(t, m, "kubectl apply -f -", onClaim("videos", builtImage(t).HelloTag, ""))
 	shows(t, m, inPod("deploy/videos", "echo ready"), `^ready$`)
-	does(t, m, "cd /var/lib/cairn/storage/*videos && head -c 600000000 /dev/urandom > large && head -c 400000000 /dev/urandom | split -a 4 -b 20000")
+	dir := does(t, m, "cd /var/lib/cairn/storage/*videos && head -c 600000000 /dev/urandom > large && pwd")
+	small := make([]byte, 20000)
+	for i := range 20000 {
+		_, _ = rand.Read(small) // it never fails
+		f.put("archive", filepath.Join(dir, strconv.Itoa(i)), small)
+	}
 	const digest = "cd /var/lib/cairn/storage/*videos && ls | xargs cat | md5sum"
 	want := does(t, m, digest)
 	passphrase := []byte("oven tulip gravel monday")
