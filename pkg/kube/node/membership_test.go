@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -26,7 +27,8 @@ func TestWatchMembership(t *testing.T) {
 		{"a certificate that ended", "uuo", 0, "ask ask renew ask"},
 		{"removed", "ouu", 1, "ask ask ask renew rejoin"},
 	} {
-		t.Run(tt.name, func(t *testing.T) {
+		// In a bubble no tick can come between cancel and the watch's next look at the context.
+		test := func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var calls []string
@@ -66,7 +68,8 @@ func TestWatchMembership(t *testing.T) {
 			if want := tt.removedAt > 0; errors.Is(err, errRemoved) != want || !want && err != nil {
 				t.Errorf("watchMembership = %v; want errRemoved: %t", err, want)
 			}
-		})
+		}
+		t.Run(tt.name, func(t *testing.T) { synctest.Test(t, test) })
 	}
 }
 
