@@ -253,4 +253,12 @@ func TestNativeBackupsToDrive(t *testing.T) {
 	if all := backupsAt(t, m); len(all) != 2 || fetchAndVerify(t, m) != all[1].Name {
 		t.Errorf("the drive holds %v; want two backups, of which the last is fetched", all)
 	}
+
+	// Backups without a volume must not push out the last one that has it.
+	does(t, m, "kubectl apply -f -", onClaim("sales", builtImage(t).HelloTag, ""))
+	shows(t, m, "cairnctl volumes", `sales.*bound`)
+	whole := strings.Fields(does(t, m, "cairnctl backup send"))[1]
+	does(t, m, "mv /var/lib/cairn/storage/*_sales /var/tmp")
+	shows(t, m, "cairnctl backup send; cairnctl backup send", `(?s)default/sales is not in this backup.*Sent.*Sent`)
+	does(t, m, "ls /var/lib/usb/"+strings.TrimSuffix(whole, ","))
 }

@@ -74,7 +74,7 @@ func (f *fleet) rename(name, hostname string) *Native {
 func wellAtOnce(t *testing.T, m Machine, command string) {
 	t.Helper()
 	t.Log(does(t, m, command))
-	does(t, m, "cairnctl status > /tmp/status; ! grep -A9 'PROBLEMS OF VOLUMES' /tmp/status")
+	does(t, m, "cairnctl status > /tmp/status; ! grep -A9 ' OF VOLUMES' /tmp/status")
 	shows(t, m, "cairnctl status", "^All is well")
 }
 

@@ -61,6 +61,10 @@ type Header struct {
 	// Members are the servers and witnesses of the store.
 	Members []Member `json:"members,omitempty"`
 	Volumes []Volume `json:"volumes,omitempty"`
+	// Warnings name what the owner may expect in the backup, and is not in it.
+	Warnings []string `json:"warnings,omitempty"`
+	// Incomplete says that the backup lacks a volume which it should have, so it does not replace an older one.
+	Incomplete bool `json:"incomplete,omitempty"`
 }
 
 // Member is a server or a witness.
@@ -98,8 +102,6 @@ func (v Volume) Check() error {
 type Summary struct {
 	Header
 	Bytes int64 `json:"bytes"` // of the encrypted file
-	// Warnings name what the owner may expect in the backup, and is not in it.
-	Warnings []string `json:"warnings,omitempty"`
 }
 
 // FileName returns the usual name of a backup, such as cairn-till-1-20261226T120000Z.age.

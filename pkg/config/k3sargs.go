@@ -236,6 +236,8 @@ func (m *merger) applyK3s(args []k3sArg) {
 		switch {
 		case a.name == "":
 			m.set(a, "cairn.role", a.value)
+		case a.name == "cluster-reset-restore-path":
+			m.refuse(a.at, a.label+"remove it, and restore a backup with a command; see `cairnctl help backup`")
 		case !known:
 			m.refuse(a.at, a.label+"Cairn has nothing that does this; remove it, or see `cairnctl help k3os`")
 		case flag.bare && !slices.Contains([]string{"", "true", "false"}, a.value):

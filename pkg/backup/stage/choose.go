@@ -59,6 +59,9 @@ type Choice struct {
 // All servers share the store and the keys. The configuration, the manifests and the volumes belong to the server that made the
 // backup. A machine gets those if it has that server's name, or if it is new and takes that server's place under another name.
 func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
+	if r.VolumesOnly && r.KeepVolumes {
+		return Choice{}, errors.New("--volumes-only and --keep-volumes contradict each other")
+	}
 	if !b.Header.Cluster || r.VolumesOnly {
 		return chooseVolumesOnly(b.Header, m, r)
 	}
@@ -97,7 +100,7 @@ func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 		case !isMaker && !m.HasDir(v.Path):
 			c.note(v, "it belongs to "+b.Header.Node+". Restore this backup there, or here with --volumes-only")
 		case isNew && m.HasDir(v.Path):
-			c.note(v, "its disk has survived, and its files are newer. Use --volumes-only to replace them")
+			c.note(v, "this machine has its files already. They may be newer; use --volumes-only to replace them")
 		default:
 			c.addVolume(v, m, r)
 		}

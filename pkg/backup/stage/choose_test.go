@@ -67,7 +67,7 @@ func TestChoose(t *testing.T) {
 		{name: "another name", machine: server("z", strangers), want: takesPlace},
 		{name: "own configuration", machine: server("a", strangers), request: Request{KeepConfig: true}, want: "store server node; as a; shop/db"},
 		{name: "the name of another server", machine: server("b", strangers), want: "store server node; as b; it belongs to a"},
-		{name: "the volume's disk survived", machine: server("a", strangers, volume), want: "store config/restored.yaml server node; as a; its disk has survived"},
+		{name: "the volume's disk survived", machine: server("a", strangers, volume), want: "store config/restored.yaml server node; as a; this machine has its files already"},
 		{name: "the volume's disk is not mounted", machine: machine("a", "", nil), want: "store config/restored.yaml server node; as a; " + storage + " does not exist"},
 		{name: "going back", machine: server("a", keys, volume), want: goesBack + "; shop/db"},
 		{name: "going back without volumes", machine: server("a", keys, volume), request: Request{KeepVolumes: true}, want: goesBack + "; --keep-volumes keeps its files"},
@@ -85,6 +85,7 @@ func TestChoose(t *testing.T) {
 		{name: "on an agent", machine: machine("c", membership.Agent, nil), want: "error: the backup is a server's"},
 		{name: "on a witness", machine: machine("c", membership.Witness, nil), want: "error: the backup is a server's"},
 		{name: "joining by an agent's backup", machine: server("a", keys), request: Request{Join: "h"}, agents: true, want: "error: --join needs"},
+		{name: "contradiction", machine: server("a", keys), request: Request{VolumesOnly: true, KeepVolumes: true}, want: "error: --volumes-only and"},
 		{name: "nothing to restore", machine: machine("a", membership.Agent, nil), agents: true, want: "error: the claim shop/db is not restored"},
 	} {
 		b := &backup.Reader{Keys: keys, Membership: &membership.Membership{Role: membership.Server, Node: "a", Founded: true}, Header: backup.Header{

@@ -47,8 +47,8 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 	if here >= 0 && (v.NodeGone || !isShared(v.Path)) {
 		return Problem{
 			fmt.Sprintf("this machine has the directory of the volume %s, which is bound to the node %s", v.ClaimName(), v.Node),
-			fmt.Sprintf("Run `cairnctl volumes move %s %s` on a server; after a new hostname, the cluster does that within a minute. "+
-				"If this is an old copy, run `cairnctl volumes remove %s` here.", v.ClaimName(), l.Node, v.Name),
+			fmt.Sprintf("Run `cairnctl volumes move %s %s` on a server; after a new hostname, the cluster does that within three minutes. "+
+				"Only if that node has the volume too, and this is an old copy, run `cairnctl volumes remove %s` here.", v.ClaimName(), l.Node, v.Name),
 		}, true
 	}
 	if d, kept := Predecessor(dirs, v.ClaimName()); kept {

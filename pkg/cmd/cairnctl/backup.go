@@ -127,7 +127,7 @@ func (n node) writeBackup(ctx context.Context, w io.Writer, to backup.Keys, prog
 		return backup.Summary{}, err
 	}
 	defer unlock()
-	source, warnings, err := n.backupSource(ctx)
+	source, err := n.backupSource(ctx)
 	if err != nil {
 		return backup.Summary{}, err
 	}
@@ -141,79 +141,100 @@ func (n node) writeBackup(ctx context.Context, w io.Writer, to backup.Keys, prog
 	}
 	meter := startMeter(progress, "Written")
 	defer meter.stop()
-	summary, err := backup.Write(ctx, io.MultiWriter(w, meter), to, source)
-	summary.Warnings = warnings
-	return summary, err
+	return backup.Write(ctx, io.MultiWriter(w, meter), to, source)
 }
 
 // backupSource gathers what goes into a backup. On a server it has the store take a snapshot.
-func (n node) backupSource(ctx context.Context) (s backup.Source, warnings []string, err error) {
+func (n node) backupSource(ctx context.Context) (s backup.Source, err error) {
 	m, err := membership.Load(filepath.Join(n.root, membership.Path))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return s, nil, errors.New("this machine belongs to no cluster yet, so there is nothing to back up; see `cairnctl status`")
+		return s, errors.New("this machine belongs to no cluster yet, so there is nothing to back up; see `cairnctl status`")
 	case err != nil:
-		return s, nil, err
+		return s, err
 	case m.Role == membership.Witness:
-		return s, nil, errors.New("a witness has neither the cluster's keys nor volumes; make the backup on a server")
+		return s, errors.New("a witness has neither the cluster's keys nor volumes; make the backup on a server")
 	}
 	running, err := release.Load(filepath.Join(n.root, release.Path))
 	if err != nil {
-		return s, nil, err
+		return s, err
 	}
-	s.Header = backup.Header{Time: time.Now().UTC().Truncate(time.Second), Node: m.Node, Release: running.Version, Kubernetes: running.Kubernetes}
+	s.Header = backup.Header{
+		Time: time.Now().UTC().Truncate(time.Second), Node: m.Node, Release: running.Version, Kubernetes: running.Kubernetes,
+		Cluster: m.Role == membership.Server,
+	}
 	if s.Config, err = os.ReadFile(filepath.Join(n.root, sources.Effective)); err != nil {
-		return s, nil, err
+		return s, err
 	}
-	list, err := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // without local-storage there is no list
-		return s, nil, err
+	if err := n.addVolumes(&s.Header); err != nil {
+		return s, err
 	}
-	s.Header.Volumes, warnings = chooseVolumes(list, m.Role == membership.Server)
-	if dirs, _ := filepath.Glob(filepath.Join(n.root, clustervolumes.Dir, "*_*_*")); err != nil && len(dirs) > 0 { // the pattern is right
-		warnings = append(warnings, "no volume is in this backup, because this node has not listed its claims; see `cairnctl logs node`")
+	if !s.Header.Cluster {
+		return s, checkAgentBackup(s.Header)
 	}
-	if m.Role == membership.Agent {
-		if len(s.Header.Volumes) == 0 {
-			return s, nil, fmt.Errorf("this machine is an agent, and none of its volumes has a claim with the annotation %s=true; "+
-				"back up the cluster on a server", clustervolumes.BackupAnnotation)
-		}
-		return s, warnings, nil
-	}
-	s.Header.Cluster, s.Dir = true, filepath.Join(n.root, restore.StateDir)
+	s.Dir = filepath.Join(n.root, restore.StateDir)
 	if s.Membership, err = m.Encode(); err != nil {
-		return s, nil, err
+		return s, err
 	}
 	if s.Keys, err = backup.LoadClusterKeys(s.Dir); err != nil {
-		return s, nil, err
+		return s, err
 	}
 	if kind := m.Settings.Datastore; kind != "" && kind != membership.OwnStore {
-		return s, append(warnings, fmt.Sprintf("the cluster's objects are in an external datastore (%v), and not in this backup; back that up, too", kind)), nil
+		s.Header.Warnings = append(s.Header.Warnings, fmt.Sprintf("the cluster's objects are in an external datastore (%v), which needs its own backup", kind))
+		return s, nil
 	}
-	return s, warnings, n.addSnapshot(ctx, &s)
+	err = n.addSnapshot(ctx, &s)
+	return s, err
 }
 
-// chooseVolumes returns this machine's volumes whose claims opted in. The warnings name those that opted in and are left out: a
-// server's also name those on other machines.
-func chooseVolumes(list clustervolumes.List, isServer bool) (chosen []backup.Volume, warnings []string) {
-	for _, v := range list.Volumes {
-		one := backup.Volume{Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Path: v.Path}
-		if !v.Backup || v.Node != list.Node && !isServer {
-			continue
-		}
-		if v.Node != list.Node {
-			warnings = append(warnings, fmt.Sprintf("the claim %s is on %s, so its files are only in that machine's backups", one, v.Node))
-			continue
-		}
-		_, missing := os.Stat(v.Path)
-		if err := cmp.Or(one.Check(), missing); err != nil {
-			warnings = append(warnings, fmt.Sprintf("the claim %s is not in this backup: %v", one, err))
-			continue
-		}
-		one.UsedBytes = filetree.Usage(v.Path)
-		chosen = append(chosen, one)
+// checkAgentBackup refuses a backup that would have nothing to restore.
+func checkAgentBackup(h backup.Header) error {
+	switch {
+	case len(h.Volumes) > 0:
+		return nil
+	case h.Incomplete:
+		return errors.New(strings.Join(h.Warnings, "; "))
 	}
-	return chosen, warnings
+	return fmt.Errorf("this machine is an agent, and none of its volumes has a claim with the annotation %s=true; back up the cluster on a server",
+		clustervolumes.BackupAnnotation)
+}
+
+// addVolumes adds this machine's volumes whose claims opted in. The warnings name those that opted in and are left out: a server's
+// also name those on other machines.
+func (n node) addVolumes(h *backup.Header) error {
+	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
+	list, err := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath))
+	if errors.Is(err, fs.ErrNotExist) {
+		dirs, _ := filepath.Glob(filepath.Join(n.root, clustervolumes.Dir, "*_*_*")) // the pattern is right
+		if h.Incomplete = len(dirs) > 0; h.Incomplete {
+			warn("no volume is in this backup, because the node has not listed its claims yet")
+		}
+		return nil
+	}
+	for _, v := range list.Volumes {
+		if !v.Backup {
+			continue
+		}
+		one := backup.Volume{Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Path: v.Path}
+		_, missing := os.Stat(filepath.Join(n.root, v.Path))
+		// For some minutes after a new hostname, a volume on this machine's own disk is still bound to the old name.
+		onDataDisk := missing == nil && filepath.Dir(v.Path) == clustervolumes.Dir
+		isOwn := v.Node == list.Node || onDataDisk
+		if v.Node != list.Node && onDataDisk {
+			warn("the claim %s is bound to %s; this backup has the files that are on %s", one, v.Node, h.Node)
+		}
+		switch problem := cmp.Or(one.Check(), missing); {
+		case isOwn && problem == nil:
+			one.UsedBytes = filetree.Usage(filepath.Join(n.root, v.Path))
+			h.Volumes = append(h.Volumes, one)
+		case isOwn:
+			h.Incomplete = true
+			warn("the claim %s is not in this backup: %v", one, problem)
+		case h.Cluster:
+			warn("the claim %s is on %s, so its files are only in that machine's backups", one, v.Node)
+		}
+	}
+	return err
 }
 
 // addSnapshot has the store take a snapshot, which s reads when it is written.

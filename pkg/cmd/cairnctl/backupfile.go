@@ -65,7 +65,11 @@ func backupVerifyCommand() *cobra.Command {
 }
 
 func printVerified(w io.Writer, v verifiedBackup) error {
-	fmt.Fprint(w, "This backup can be restored.\n\n")
+	if v.Incomplete {
+		fmt.Fprint(w, "This backup can be restored, but IT LACKS VOLUMES that opted in.\n\n")
+	} else {
+		fmt.Fprint(w, "This backup can be restored.\n\n")
+	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "Made\t%s on %s\n", v.Time.Format(time.RFC3339), v.Node)
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s\n", v.Release, v.Kubernetes)
@@ -85,7 +89,10 @@ func printVerified(w io.Writer, v verifiedBackup) error {
 	for _, volume := range v.Volumes {
 		fmt.Fprintf(t, "Claim\t%s, %s\n", volume, mebibytes(volume.UsedBytes))
 	}
-	if len(v.Volumes) == 0 {
+	for _, warning := range v.Warnings {
+		fmt.Fprintf(t, "Warning\t%s\n", warning)
+	}
+	if len(v.Volumes)+len(v.Warnings) == 0 {
 		fmt.Fprint(t, "Claims\tnone: see `cairnctl help backup` for how a claim opts in\n")
 	}
 	return t.Flush()

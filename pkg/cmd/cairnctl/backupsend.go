@@ -118,10 +118,14 @@ func (s sender) send(ctx context.Context) (*status.SentBackup, error) {
 	}
 	sweepErr := t.Sweep(ctx, record.Installation) // first, because the leftovers may be what fills the target
 	sent := &status.SentBackup{Name: target.Name(host, now, record.Installation, record.Count+1), Target: settings.Target(), Time: now}
+	incomplete := false
 	err = t.Put(ctx, sent.Name, func(w io.Writer) error {
 		recipients, passphrase := s.config.BackupKeys()
 		summary, err := s.node.writeBackup(ctx, io.MultiWriter(w, s), backup.Keys{Recipients: recipients, Passphrase: passphrase}, io.Discard)
 		sent.Bytes, sent.Warnings = summary.Bytes, summary.Warnings
+		if incomplete = summary.Incomplete; incomplete {
+			sent.Warnings = append(sent.Warnings, "no older backup is removed until one has all volumes again")
+		}
 		return err
 	})
 	if err != nil {
@@ -131,6 +135,9 @@ func (s sender) send(ctx context.Context) (*status.SentBackup, error) {
 	// The record comes first. Otherwise a machine that cannot write it would retry, and rotate its history away within hours.
 	if err := s.machine.Succeeded(record); err != nil {
 		return nil, err
+	}
+	if incomplete {
+		return sent, nil
 	}
 	if err := errors.Join(sweepErr, target.Prune(ctx, t, sent.Name, settings.EffectiveRetention())); err != nil {
 		sent.Warnings = append(sent.Warnings, "old backups or unfinished ones may stay at the target: "+err.Error())

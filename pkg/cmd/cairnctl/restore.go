@@ -131,8 +131,9 @@ func (r *restorer) stage(ctx context.Context, file string) (restoreResult, error
 		return restoreResult{}, fmt.Errorf("%w: %w", errNotConfirmed, err)
 	}
 	c := stager.Choice
+	describeRestore(r.cmd.ErrOrStderr(), b.Header, c)
+	warn(r.cmd, slices.Concat(b.Header.Warnings, c.Notes))
 	if !r.fromSeed {
-		describeRestore(r.cmd.ErrOrStderr(), b.Header, c)
 		if err := confirm(r.cmd, r.yes, "restore"); err != nil {
 			return restoreResult{}, err
 		}
@@ -149,7 +150,7 @@ func (r *restorer) stage(ctx context.Context, file string) (restoreResult, error
 	if c.Cluster && c.Join == "" {
 		if !c.IsNew {
 			if err := r.removeOthers(ctx); err != nil {
-				result.Notes = append(result.Notes, "the other servers may serve the old state until they join: "+err.Error())
+				warn(r.cmd, []string{"the other servers may serve the old state until they join: " + err.Error()})
 			}
 		}
 		self := machine.Name
@@ -374,9 +375,6 @@ func describeRestore(w io.Writer, h backup.Header, c stage.Choice) {
 }
 
 func printRestored(w io.Writer, r restoreResult) error {
-	for _, note := range r.Notes {
-		fmt.Fprintf(w, "Warning: %s.\n", note)
-	}
 	if len(r.Others) > 0 {
 		fmt.Fprintln(w, "The cluster had further members. Run this on each, with the address of this machine, or remove it from the cluster:")
 	}

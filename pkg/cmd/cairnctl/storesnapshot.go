@@ -92,7 +92,7 @@ func createFile(file string, write func(io.Writer) error) (err error) {
 	if _, err := os.Lstat(file); err == nil {
 		return fmt.Errorf("%s exists: name a file that does not", file)
 	}
-	f, err := os.CreateTemp(filepath.Dir(file), ".incomplete-*")
+	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.partial") // not hidden: a kill leaves it
 	if err != nil {
 		return err
 	}

@@ -234,12 +234,14 @@ func printVolumeStatus(w io.Writer, v *status.Volumes) {
 	if v == nil {
 		return
 	}
-	fmt.Fprint(w, "\nPROBLEMS OF VOLUMES\n")
+	if len(v.Problems) > 0 {
+		fmt.Fprint(w, "\nPROBLEMS OF VOLUMES\n")
+	}
 	for _, p := range v.Problems {
 		fmt.Fprintf(w, "%s. %s\n", p.Text, p.Advice)
 	}
-	for _, text := range v.Warnings {
-		fmt.Fprintln(w, text)
+	if len(v.Warnings) > 0 {
+		fmt.Fprintf(w, "\nWARNINGS OF VOLUMES\n%s\n", strings.Join(v.Warnings, "\n"))
 	}
 }
 

@@ -1,0 +1,72 @@
+//go:build linux
+
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+)
+
+func TestAddVolumes(t *testing.T) {
+	const own, shared = volumes.Dir + "/pvc-1_shop_db", "/var/lib/nas/pvc-1_shop_db"
+	for _, tt := range []struct {
+		name       string
+		volume     volumes.Volume // the zero value: there is no list
+		exists     string
+		agent      bool
+		taken      bool
+		incomplete bool
+		warning    string
+	}{
+		{name: "opted in", volume: volumes.Volume{Node: "a", Path: own, Backup: true}, exists: own, taken: true},
+		{name: "not opted in", volume: volumes.Volume{Node: "a", Path: own}, exists: own},
+		{name: "its directory is missing", volume: volumes.Volume{Node: "a", Path: own, Backup: true}, incomplete: true, warning: "shop/db is not in this backup"},
+		{name: "a directory of another kind", volume: volumes.Volume{Node: "a", Path: "/etc", Backup: true}, exists: "/etc", incomplete: true, warning: "was not made for"},
+		{name: "on another machine", volume: volumes.Volume{Node: "b", Path: own, Backup: true}, warning: "is on b"},
+		{name: "on another machine, seen by an agent", volume: volumes.Volume{Node: "b", Path: own, Backup: true}, agent: true},
+		{name: "another machine's, on a file server", volume: volumes.Volume{Node: "b", Path: shared, Backup: true}, exists: shared, warning: "is on b"},
+		{name: "just renamed", volume: volumes.Volume{Node: "old", Path: own, Backup: true}, exists: own, taken: true, warning: "bound to old"},
+		{name: "no list yet", exists: own, incomplete: true, warning: "has not listed"},
+		{name: "no volumes at all"},
+	} {
+		n := node{paths{root: t.TempDir()}}
+		err := errors.Join(os.MkdirAll(n.root+tt.exists, 0o700), os.MkdirAll(filepath.Dir(n.root+volumes.ListPath), 0o700))
+		if v := tt.volume; v.Path != "" {
+			v.Name, v.Namespace, v.Claim = "pvc-1", "shop", "db"
+			err = errors.Join(err, volumes.List{Node: "a", Volumes: []volumes.Volume{v}}.Save(n.root+volumes.ListPath))
+		}
+		h := backup.Header{Node: "a", Cluster: !tt.agent}
+		if err := errors.Join(err, n.addVolumes(&h)); err != nil {
+			t.Fatal(err)
+		}
+		warnings := strings.Join(h.Warnings, "; ")
+		wrongWarning := !strings.Contains(warnings, tt.warning) || tt.warning == "" && warnings != ""
+		if (len(h.Volumes) == 1) != tt.taken || h.Incomplete != tt.incomplete || wrongWarning {
+			t.Errorf("%s: volumes %v, incomplete %v, warnings %q; want taken %v, incomplete %v, %q",
+				tt.name, h.Volumes, h.Incomplete, warnings, tt.taken, tt.incomplete, tt.warning)
+		}
+		var out strings.Builder
+		if err := printVerified(&out, verifiedBackup{Header: h}); err != nil || strings.Contains(out.String(), "LACKS") != tt.incomplete {
+			t.Errorf("%s: verify prints\n%s%v", tt.name, &out, err)
+		}
+	}
+}
+
+func TestJoinHost(t *testing.T) {
+	for value, want := range map[string]string{
+		"10.0.0.2": "10.0.0.2 <nil>", "fd00::2": "fd00::2 <nil>", "https://[fd00::2]:6443": "fd00::2 <nil>", "till-1:6443": "till-1 <nil>",
+		"till-1:2380": " --join must be", "https://": " --join must be",
+	} {
+		host, err := joinHost(value)
+		if got := fmt.Sprint(host, " ", err); !strings.HasPrefix(got, want) {
+			t.Errorf("joinHost(%q) = %s; want %s", value, got, want)
+		}
+	}
+}
