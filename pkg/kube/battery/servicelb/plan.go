@@ -183,6 +183,9 @@ func (c cluster) publish(s *corev1.Service, taken ports) outcome {
 	if len(addresses) > 0 && c.virtualIP.IsValid() && !local && s.Labels[poolLabel] == "" && taken.take(s, "") == "" {
 		addresses = slices.Insert(addresses, 0, c.virtualIP.String())
 	}
+	if len(addresses) > 0 {
+		problem = fmt.Sprintf("its nodes have no address of the families %v outside the pod and Service networks. Check kubectl get nodes -o wide", s.Spec.IPFamilies)
+	}
 	// Nodes report their own addresses. A stolen agent that reported the API's ClusterIP would cut all pods off from the API.
 	addresses = slices.DeleteFunc(addresses, func(text string) bool {
 		a, err := netip.ParseAddr(text)

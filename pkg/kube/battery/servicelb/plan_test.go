@@ -40,6 +40,9 @@ func TestPlan(t *testing.T) {
 					corev1.NodeAddress{Type: corev1.NodeExternalIP, Address: a}, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a})
 			}
 		}, "10.0.0.1 10.0.0.2"},
+		{"only addresses inside the pod network", func(c *cluster, _ *corev1.Service) {
+			c.inside = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+		}, "its nodes have no address of the families [IPv4] outside the pod and Service networks"},
 		{"virtual IP", func(c *cluster, _ *corev1.Service) { c.virtualIP = netip.MustParseAddr("10.0.0.9") }, "10.0.0.9 10.0.0.1 10.0.0.2"},
 		{"sources by annotation", func(_ *cluster, s *corev1.Service) {
 			s.Annotations = map[string]string{corev1.AnnotationLoadBalancerSourceRangesKey: "10.0.0.0/24"}
