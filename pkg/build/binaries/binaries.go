@@ -61,7 +61,7 @@ var goPrograms = []program{
 	{"usr/bin/cairnd", "./pkg/cmd/cairnd"},
 	{"usr/bin/cairnctl", "./pkg/cmd/cairnctl"},
 	{"usr/bin/cairn-kube", "./pkg/cmd/cairn-kube"},
-	{"usr/bin/crictl", "sigs.k8s.io/cri-tools/cmd/crictl"},
+	{"usr/bin/cairn-tools", "./pkg/cmd/cairn-tools"},
 	{"usr/bin/containerd-shim-runc-v2", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2"},
 	{"usr/libexec/cni/bridge", "github.com/containernetworking/plugins/plugins/main/bridge"},
 	{"usr/libexec/cni/host-local", "github.com/containernetworking/plugins/plugins/ipam/host-local"},
@@ -78,9 +78,10 @@ var cPrograms = []program{
 
 // Links are the further names of programs: path to target.
 var Links = map[string]string{
-	"usr/bin/kubectl": "cairn-kube",
-	"usr/bin/helm":    "cairn-kube",
-	"usr/bin/ctr":     "cairn-kube",
+	"usr/bin/kubectl": "cairn-tools",
+	"usr/bin/helm":    "cairn-tools",
+	"usr/bin/crictl":  "cairn-tools",
+	"usr/bin/ctr":     "cairn-tools",
 }
 
 // Set is what Build made.
@@ -97,7 +98,7 @@ type Set struct {
 // Build compiles all programs of a node.
 func Build(ctx context.Context, o Options) (_ *Set, err error) {
 	o = o.withDefaults()
-	from, err := o.tree()
+	from, err := o.tree(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -66,7 +66,7 @@ func TestChangedFile(t *testing.T) {
 	o := Options{Repo: "../../..", Cache: c}.withDefaults()
 	for _, text := range []string{"", "\nvar _ int = `no number`\n"} {
 		o.Change = Change{File: "pkg/upgrade/release/release.go", Text: text}
-		from, err := o.tree()
+		from, err := o.tree(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

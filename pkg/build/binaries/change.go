@@ -22,47 +22,63 @@ type Change struct {
 
 // tree is what the go command builds from, and where to.
 type tree struct {
-	out   string   // folder of the programs
-	mod   string   // path of the go.mod that counts
-	flags []string // of go build
+	repo    string
+	out     string            // folder of the programs
+	mod     string            // path of the go.mod that counts
+	flags   []string          // of go build
+	overlay map[string]string // from a path in repo to the file that the go command reads in its place
 }
 
-// tree returns the source tree with the change that o asks for.
-func (o Options) tree() (tree, error) {
+// tree returns the source tree with crictl, and with the change that o asks for.
+func (o Options) tree(ctx context.Context) (tree, error) {
 	repo, err := filepath.Abs(o.Repo)
 	if err != nil {
 		return tree{}, err
 	}
-	t := tree{out: filepath.Join(o.Cache.Dir(), "binaries", o.Folder), mod: filepath.Join(repo, "go.mod")}
-	if o.Change == (Change{}) {
-		return t, nil
-	}
+	t := tree{repo: repo, out: filepath.Join(o.Cache.Dir(), "binaries", o.Folder), mod: filepath.Join(repo, "go.mod"), overlay: map[string]string{}}
 	if err := os.MkdirAll(t.out, 0o755); err != nil {
 		return tree{}, err
 	}
-	return t, errors.Join(t.changeFile(repo, o.Change), t.changeKubernetes(o.Change.Kubernetes))
+	if err := errors.Join(t.changeFile(o.Change), t.changeKubernetes(o.Change.Kubernetes)); err != nil {
+		return tree{}, err
+	}
+	if err := t.addCrictl(ctx, o.Target.GoEnv()); err != nil {
+		return tree{}, fmt.Errorf("add crictl: %w", err)
+	}
+	return t, t.writeOverlay()
 }
 
-// changeFile has the go command read another text in place of a file's.
-func (t *tree) changeFile(repo string, c Change) error {
+// changeFile adds the text of c to its file.
+func (t *tree) changeFile(c Change) error {
 	if c.File == "" {
 		return nil
 	}
-	path := filepath.Join(repo, filepath.FromSlash(c.File))
-	text, err := os.ReadFile(path)
+	text, err := os.ReadFile(filepath.Join(t.repo, c.File))
 	if err != nil {
 		return err
 	}
-	changed, overlay := filepath.Join(t.out, "changed.go"), filepath.Join(t.out, "overlay.json")
-	if err := os.WriteFile(changed, append(text, c.Text...), 0o644); err != nil {
+	return t.put(c.File, append(text, c.Text...))
+}
+
+// put has the go command read text as the file at path in the source tree, whether that exists or not.
+func (t *tree) put(path string, text []byte) error {
+	file := filepath.Join(t.out, "overlay", path)
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
-	list, err := json.Marshal(map[string]map[string]string{"Replace": {path: changed}})
+	t.overlay[filepath.Join(t.repo, path)] = file
+	return os.WriteFile(file, text, 0o644)
+}
+
+// writeOverlay tells the go command of all that was put; see -overlay in "go help build".
+func (t *tree) writeOverlay() error {
+	list, err := json.Marshal(map[string]map[string]string{"Replace": t.overlay})
 	if err != nil {
 		return err
 	}
-	t.flags = append(t.flags, "-overlay="+overlay)
-	return os.WriteFile(overlay, list, 0o644)
+	file := filepath.Join(t.out, "overlay.json")
+	t.flags = append(t.flags, "-overlay="+file)
+	return os.WriteFile(file, list, 0o644)
 }
 
 // changeKubernetes writes a go.mod with another version of Kubernetes. The go

@@ -119,7 +119,7 @@ func (b *Builder) output(p *parts) (_ *Output, err error) {
 	if out.KubeCtl, err = filepath.Abs(filepath.Join(b.Dir(), "kubectl")); err != nil {
 		return nil, err
 	}
-	return out, relink(p.programs.Files["usr/bin/cairn-kube"], out.KubeCtl)
+	return out, relink(p.programs.Files["usr/bin/cairn-tools"], out.KubeCtl)
 }
 
 // relink makes link a symbolic link to target, an existing file.

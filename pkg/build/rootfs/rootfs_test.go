@@ -34,7 +34,7 @@ func buildSmall(t *testing.T, a *debian.Archive, program string) *Root {
 		Repo:     "../../..",
 		Cache:    c,
 		Archive:  a,
-		Programs: &binaries.Set{Files: map[string]string{"usr/sbin/init": program, "usr/bin/cairn-kube": program}, Dqlite: "1"},
+		Programs: &binaries.Set{Files: map[string]string{"usr/sbin/init": program, "usr/bin/cairn-tools": program}, Dqlite: "1"},
 		Release:  release.Info{Version: "1.2.3", BuildTime: 1767225600},
 		Extra:    map[string]string{"usr/lib/modules/6.12.0": modules},
 	})
@@ -100,7 +100,7 @@ func checkTree(t *testing.T, r *Root) {
 			t.Errorf("%s: %v; want one with %q", name, err, want)
 		}
 	}
-	for link, want := range map[string]string{"usr/bin/sh": "busybox", "usr/bin/kubectl": "cairn-kube", "bin": "usr/bin", "usr/sbin/reboot": "init"} {
+	for link, want := range map[string]string{"usr/bin/sh": "busybox", "usr/bin/kubectl": "cairn-tools", "bin": "usr/bin", "usr/sbin/reboot": "init"} {
 		if got, err := os.Readlink(filepath.Join(r.Tree, link)); err != nil || got != want {
 			t.Errorf("%s -> %q, %v; want %q", link, got, err, want)
 		}

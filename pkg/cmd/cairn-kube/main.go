@@ -1,12 +1,12 @@
-// Command cairn-kube is all of Kubernetes that a node runs, in one file: the control plane, the node's part, containerd,
-// DNS, kubectl, helm and ctr. The first argument, or the name it is called by, says which.
+// Command cairn-kube has the daemons of Kubernetes in one file: the control plane, the node's part, containerd and DNS. The first
+// argument says which. The commands that people type are in cairn-tools.
 package main
 
 import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
+	"slices"
 )
 
 const usage = `usage: cairn-kube COMMAND [ARGUMENT...]
@@ -16,35 +16,16 @@ const usage = `usage: cairn-kube COMMAND [ARGUMENT...]
   node        kubelet, kube-proxy and pod network
   dns         names for pods
   containerd  container runtime
-  kubectl     client of the cluster
-  helm        installs charts
-  ctr         client of the container runtime
 `
 
 func main() {
-	args := os.Args
-	if name := filepath.Base(args[0]); name == "cairn-kube" && len(args) > 1 {
-		args = args[1:]
-	} else {
-		args[0] = name
-	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
-	var err error
-	switch args[0] {
-	case "join", "control", "node", "dns", "containerd":
-		err = runDaemon(log, args[0], args[1:])
-	case "kubectl":
-		err = kubectl(args)
-	case "helm":
-		os.Exit(helm(args))
-	case "ctr":
-		err = ctr(args)
-	default:
+	if len(os.Args) < 2 || !slices.Contains([]string{"join", "control", "node", "dns", "containerd"}, os.Args[1]) {
 		fmt.Fprint(os.Stderr, usage)
 		os.Exit(2)
 	}
-	if err != nil {
-		fmt.Fprintf(os.Stderr, "cairn-kube %s: %v\n", args[0], err)
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	if err := runDaemon(log, os.Args[1], os.Args[2:]); err != nil {
+		fmt.Fprintf(os.Stderr, "cairn-kube %s: %v\n", os.Args[1], err)
 		os.Exit(1)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"k8s.io/kubectl/pkg/cmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	"github.com/cairn-os/cairn/pkg/kube/containerd"
+	"github.com/cairn-os/cairn/pkg/cmd/cairn-tools/crictl"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 )
 
@@ -55,15 +55,19 @@ func kubectl(args []string) error {
 	return nil
 }
 
-// ctr is upstream's, with the node's own containerd and the namespace of Kubernetes unless the environment says else.
+// ctr is upstream's, with the namespace of Kubernetes unless the environment names another.
 func ctr(args []string) error {
-	for name, value := range map[string]string{"CONTAINERD_ADDRESS": containerd.DefaultOptions().Socket, "CONTAINERD_NAMESPACE": "k8s.io"} {
-		if os.Getenv(name) != "" {
-			continue
-		}
-		if err := os.Setenv(name, value); err != nil {
-			return err
-		}
+	if os.Getenv("CONTAINERD_NAMESPACE") == "" {
+		_ = os.Setenv("CONTAINERD_NAMESPACE", "k8s.io") // fails only for a bad name
 	}
 	return ctrapp.New().Run(context.Background(), args)
+}
+
+// runCrictl runs upstream's crictl, which reads /etc/crictl.yaml.
+func runCrictl() error {
+	if crictl.Main == nil {
+		return errors.New("this file was built without crictl; build it with ./build.sh")
+	}
+	crictl.Main()
+	return nil
 }
