@@ -30,6 +30,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/node"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
+	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -64,7 +65,11 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer cancel()
-	go gcpace.Run(ctx)
+	onIdle := timerslack.Follow
+	if name == "containerd" {
+		onIdle = nil // pods would inherit the slack
+	}
+	go gcpace.Run(ctx, onIdle)
 	switch name {
 	case "containerd":
 		if err := exemptCluster(); err != nil {

@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
+	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/machine"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -28,7 +29,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
-	go gcpace.Run(ctx)
+	go gcpace.Run(ctx, timerslack.Follow)
 	err := run(ctx, os.Stderr, os.Args[1:])
 	stop()
 	if err != nil && !errors.Is(err, flag.ErrHelp) {

@@ -42,13 +42,19 @@ const (
 	// A GOGC of 300 during the start left the control plane with 77 MB of fragmentation.
 	startTime = 30 * time.Second
 
+	// growth is the factor by which the live memory must rise within settleTime to count as growing. New objects that stay then lie
+	// between garbage, and hold its pages for good. With a low GOGC, installing 30 large CRDs left 50 MB less fragmentation.
+	growth = 1.3
+
 	// settleTime is how long GOGC stays high after a burst. Bursts come in groups.
 	settleTime = 20 * time.Second
 )
 
 // Run sets GOGC until ctx ends. After a burst it gives the unused memory back to the kernel. A process calls it once, at its start.
 // Run removes GOGC from the environment: children such as runc and Helm end too soon to gain from a low one.
-func Run(ctx context.Context) {
+//
+// Run calls onIdle, unless it is nil, when the process becomes idle and when it becomes busy again.
+func Run(ctx context.Context, onIdle func(idle bool)) {
 	_ = os.Unsetenv("GOGC") // it never fails on Linux
 	if retry.Pause(ctx, startTime) != nil {
 		return
@@ -67,7 +73,11 @@ func Run(ctx context.Context) {
 			continue
 		}
 		now := measure()
+		wasIdle := p.idle()
 		percent, release := p.next(before, now)
+		if onIdle != nil && p.idle() != wasIdle {
+			onIdle(p.idle())
+		}
 		debug.SetGCPercent(percent)
 		if release {
 			debug.FreeOSMemory()
@@ -119,7 +129,25 @@ type pacer struct {
 	wanted int       // by the highest recent rate
 	since  time.Time // when that rate was seen
 	burst  bool      // the heap may have grown since memory was last given back
+
+	base   uint64 // scanned bytes, against which growth is measured
+	baseAt time.Time
+	grewAt time.Time // when growth was last seen
 }
+
+// growing reports whether the live memory has grown within the last settleTime.
+func (p *pacer) growing(now sample) bool {
+	if p.base > 0 && float64(now.scanned) > growth*float64(p.base) {
+		p.grewAt = now.at
+	}
+	if now.at.Sub(p.baseAt) >= settleTime {
+		p.base, p.baseAt = now.scanned, now.at
+	}
+	return now.at.Sub(p.grewAt) < settleTime
+}
+
+// idle reports whether the process has allocated little for settleTime.
+func (p *pacer) idle() bool { return p.wanted != 0 && p.wanted <= shortPercent }
 
 // next returns GOGC for the time after now, and whether a burst has ended.
 func (p *pacer) next(before, now sample) (percent int, release bool) {
@@ -139,5 +167,8 @@ func (p *pacer) next(before, now sample) (percent int, release bool) {
 		p.burst, release = false, true
 	}
 	room := now.available / roomShare * 100 / int64(max(now.scanned, mib))
+	if p.growing(now) {
+		room = 0
+	}
 	return int(min(int64(p.wanted), max(room, shortPercent))), release
 }

@@ -36,6 +36,24 @@ func TestPacer(t *testing.T) {
 		if percent, release := p.next(before, now); percent != step.percent || release != step.release {
 			t.Errorf("%s: next() = %d, %t; want %d, %t", step.what, percent, release, step.percent, step.release)
 		}
+		if want := step.percent == idlePercent; p.idle() != want {
+			t.Errorf("%s: idle() = %t; want %t", step.what, p.idle(), want)
+		}
+		before = now
+	}
+}
+
+func TestGrowingHeapGetsLittleGarbage(t *testing.T) {
+	var p pacer
+	before := sample{at: time.Unix(0, 0)}
+	for i, step := range []struct {
+		scannedMiB uint64
+		percent    int
+	}{{100, 150}, {120, 150}, {140, 30}, {200, 30}, {200, 30}, {200, 30}, {200, 150}} {
+		now := sample{at: before.at.Add(10 * time.Second), allocated: before.allocated + 800*mib, scanned: step.scannedMiB * mib, available: 4000 * mib}
+		if percent, _ := p.next(before, now); percent != step.percent {
+			t.Errorf("step %d, with %d MiB: next() = %d; want %d", i, step.scannedMiB, percent, step.percent)
+		}
 		before = now
 	}
 }
