@@ -40,6 +40,8 @@ func (n *node) proxyArguments(h host) []string {
 		"--proxy-mode=nftables",
 		"--cluster-cidr=" + strings.Join(pods, ","),
 		"--oom-score-adj=" + strconv.Itoa(int(h.oomScore)),
+		// It counts for nftables too. With the default of 1 s, a pod that is ready after a power cut waits that long for its first request.
+		"--iptables-min-sync-period=200ms",
 		// No ports of its own: both would answer anybody. An empty address would mean the default one.
 		"--healthz-port=0",
 		"--metrics-port=0",
