@@ -3,7 +3,9 @@ package control
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
+	"sync/atomic"
 	"time"
 	_ "time/tzdata" // CronJobs name time zones, also by old names, which Debian's tzdata lacks
 
@@ -17,7 +19,7 @@ import (
 
 // runAPIServer is upstream's Run with a handler in front of everything else: a request reaches it before authentication and before
 // the limits of time and number.
-func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) http.Handler, accounts *accountKeys, extension Extension) error {
+func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front func(http.Handler) http.Handler, accounts *accountKeys, extension Extension) error {
 	options, err := s.apiserver.Complete(ctx)
 	if err != nil {
 		return fmt.Errorf("complete options: %w", err)
@@ -37,24 +39,26 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 	if chain, ok := core.Generic.AdmissionControl.(podsecurity.Chain); ok { // all of upstream's chains are
 		core.Generic.AdmissionControl = podsecurity.Quiet(chain, core.VersionedInformers.Core().V1().Namespaces().Lister())
 	}
+	var outermost atomic.Pointer[genericapiserver.GenericAPIServer]
+	withOpenAPI, err := onDemandOpenAPI(ctx, config, &outermost, log)
+	if err != nil {
+		return fmt.Errorf("configure OpenAPI: %w", err)
+	}
 	// The aggregator's chain is the outermost. It passes other requests on to the apiserver and its extensions.
 	aggregator := config.Aggregator.GenericConfig
 	chain := aggregator.BuildHandlerChainFunc
 	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		return front(chain(api, c))
+		return front(chain(withOpenAPI(api), c))
 	}
 	completed, err := config.Complete()
 	if err != nil {
 		return fmt.Errorf("complete configuration: %w", err)
 	}
-	builtIn := core.Generic
-	openAPIV2 := builtIn.OpenAPIConfig
-	builtIn.OpenAPIConfig = nil
 	server, err := apiserver.CreateServerChain(completed)
 	if err != nil {
 		return fmt.Errorf("create: %w", err)
 	}
-	serveOpenAPIV2(server.GenericAPIServer.NextDelegate().(*genericapiserver.GenericAPIServer), openAPIV2)
+	outermost.Store(server.GenericAPIServer)
 	if extension != nil {
 		if err := extension.Install(server.GenericAPIServer, core.VersionedInformers, config.KubeAPIs.Extra.KubeletClientConfig); err != nil {
 			return fmt.Errorf("extend: %w", err)
@@ -64,6 +68,7 @@ func (s *components) runAPIServer(ctx context.Context, front func(http.Handler) 
 	if err != nil {
 		return fmt.Errorf("prepare: %w", err)
 	}
+	dropDefinitions(core.Generic)
 	return prepared.Run(ctx)
 }
 

@@ -12,6 +12,7 @@
 //
 //	arguments, audit, configs, extra   what the components of Kubernetes are told
 //	apiserver, components, controllers how they run
+//	defaults, openapi                  where the apiserver starts sooner, and keeps less
 //	leadership, clocks                 which server's controllers work
 //	certificates, expiry, rotation     keys, certificates, and new authorities; accounts has those of service accounts
 //	front, frontnode, nodebook         who may use the apiserver's port; sessions ends the requests of those who may no more
@@ -25,6 +26,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"runtime"
 	"slices"
 	"time"
 
@@ -125,6 +127,9 @@ type plane struct {
 // newPlane writes all files, waits for the datastore, and parses the arguments.
 func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) {
 	rereadCertificates(o.Life)
+	if !o.Arguments.names(apiserverName, "profiling") {
+		runtime.MemProfileRate = 0 // nobody can read the profile, which grows to 5 MB
+	}
 	var err error
 	if o.addresses, err = ownAddresses(o); err != nil {
 		return nil, err
@@ -230,7 +235,7 @@ func (p *plane) startServer(ctx context.Context) {
 		p.server = append(p.server, start(ctx, component{"tunnels", p.tunnels.Run}, p.ends))
 	}
 	p.server = append(p.server, start(ctx, component{apiserverName, func(ctx context.Context) error {
-		return p.components.runAPIServer(ctx, p.front.wrap, &p.files.accounts, p.options.Extension)
+		return p.components.runAPIServer(ctx, p.log, p.front.wrap, &p.files.accounts, p.options.Extension)
 	}}, p.ends))
 }
 

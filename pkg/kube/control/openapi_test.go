@@ -24,6 +24,24 @@ func testSchemas(t *testing.T, client kubernetes.Interface) {
 			t.Errorf("/openapi/v2 lacks %s; error: %v", want, err)
 		}
 	}
+	if strings.Contains(string(document), `_v2":`) {
+		t.Error("/openapi/v2 has a definition twice, the second one renamed to ..._v2")
+	}
+	groups, err := client.Discovery().OpenAPIV3().Paths()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{
+		"apis/apps/v1": `"io.k8s.api.apps.v1.Deployment":`, "apis/apiextensions.k8s.io/v1": `v1.CustomResourceDefinition":`,
+		"apis/apiregistration.k8s.io/v1": `v1.APIService":`,
+	} {
+		if groups[path] == nil {
+			t.Fatalf("/openapi/v3 does not list %s", path)
+		}
+		if document, err := groups[path].Schema("application/json"); !strings.Contains(string(document), want) {
+			t.Errorf("/openapi/v3/%s lacks %s; error: %v", path, want, err)
+		}
+	}
 	const policy = `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {name: typo}, spec: {
   matchConstraints: {resourceRules: [{apiGroups: [apps], apiVersions: [v1], resources: [deployments], operations: [CREATE]}]},
   validations: [{expression: object.spec.replcas > 1}]}}`
