@@ -13,6 +13,8 @@ import (
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver"
+	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
+	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 )
@@ -54,11 +56,16 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	if err != nil {
 		return fmt.Errorf("complete configuration: %w", err)
 	}
+	core.Generic.DisabledPostStartHooks.Insert(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
 	server, err := apiserver.CreateServerChain(completed)
 	if err != nil {
 		return fmt.Errorf("create: %w", err)
 	}
 	outermost.Store(server.GenericAPIServer)
+	core.Generic.DisabledPostStartHooks.Delete(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
+	if err := addDefaultsHooks(server.GenericAPIServer, log, rbacrest.RESTStorageProvider{}, schedulingrest.RESTStorageProvider{}); err != nil {
+		return err
+	}
 	if extension != nil {
 		if err := extension.Install(server.GenericAPIServer, core.VersionedInformers, config.KubeAPIs.Extra.KubeletClientConfig); err != nil {
 			return fmt.Errorf("extend: %w", err)

@@ -59,7 +59,7 @@ func bindings() []rbacv1.ClusterRoleBinding {
 		// The group of "cairnctl kubeconfig" for administrators. Unlike those of system:masters, its rights can be taken back.
 		bind(adminsGroup, "cluster-admin", rbacv1.GroupKind, adminsGroup),
 		// A machine that joins asks for the kubelet's certificates.
-		bind("cairn:joining", "system:node-bootstrapper", rbacv1.GroupKind, joiningGroup),
+		bind(joiningGroup, "system:node-bootstrapper", rbacv1.GroupKind, joiningGroup),
 	}
 }
 
