@@ -31,6 +31,7 @@ const holdLimit, holdPause = 30 * time.Second, 25 * time.Millisecond
 type front struct {
 	node      string // the machine's own
 	addresses []netip.Addr
+	pods      []netip.Prefix
 	clientCA  string              // file; read again for each tunnel, as the authority may change
 	nodes     *nodeBook           // nil: other nodes are unknown
 	revoked   *access.Revocations // nil: no kubeconfig is
@@ -43,7 +44,7 @@ type front struct {
 }
 
 func newFront(o Options, log *slog.Logger) *front {
-	return &front{node: o.Node, addresses: o.addresses, clientCA: o.authority(pki.ClientCA), log: log, now: time.Now}
+	return &front{node: o.Node, addresses: o.addresses, pods: o.Settings.PodCIDRs, clientCA: o.authority(pki.ClientCA), log: log, now: time.Now}
 }
 
 // open lets machines join.
@@ -68,6 +69,9 @@ func (f *front) wrap(next http.Handler) http.Handler {
 func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	who, ok := f.callerOf(r)
 	f.hold(r, who, ok)
+	if f.nearby(r.RemoteAddr) {
+		r.Header.Del("Accept-Encoding")
+	}
 	switch {
 	case !ok:
 		f.sessions.serve(caller{}, w, r, next.ServeHTTP)
@@ -84,6 +88,18 @@ func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handl
 			next.ServeHTTP(w, r)
 		})
 	}
+}
+
+// nearby reports whether a client at remote, host:port, is on this machine or in a pod. Compression would not make its answers faster,
+// and takes 1 MB for each of them.
+func (f *front) nearby(remote string) bool {
+	from, err := netip.ParseAddrPort(remote)
+	if err != nil {
+		return false
+	}
+	a := from.Addr().Unmap()
+	inPod := slices.ContainsFunc(f.pods, func(p netip.Prefix) bool { return p.Contains(a) })
+	return inPod || a.IsLoopback() || slices.Contains(f.addresses, a)
 }
 
 // hold delays a request while the API server starts, at most for holdLimit. Until its caches have synced Kubernetes answers with 403,

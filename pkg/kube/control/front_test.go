@@ -243,3 +243,19 @@ func TestFrontHoldsRequests(t *testing.T) {
 		})
 	}
 }
+
+func TestOnlyDistantClientsGetCompression(t *testing.T) {
+	f := &front{addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, pods: parsePrefixes("10.42.0.0/16", "fd42::/48")}
+	for remote, want := range map[string]string{
+		"127.0.0.1:1": "", "[::1]:1": "", "192.0.2.1:1": "", "[::ffff:192.0.2.1]:1": "", "10.42.3.7:1": "", "[fd42::7]:1": "",
+		"192.0.2.2:1": "gzip", "[2001:db8::1]:1": "gzip",
+	} {
+		r := httptest.NewRequest(http.MethodGet, "/api/v1/pods", nil)
+		r.RemoteAddr, r.Header = remote, http.Header{"Accept-Encoding": {"gzip"}}
+		got := "no request"
+		f.wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header.Get("Accept-Encoding") })).ServeHTTP(httptest.NewRecorder(), r)
+		if got != want {
+			t.Errorf("from %s the API server gets Accept-Encoding %q; want %q", remote, got, want)
+		}
+	}
+}
