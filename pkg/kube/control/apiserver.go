@@ -16,6 +16,7 @@ import (
 	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
 	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 
+	"github.com/cairn-os/cairn/pkg/kube/control/storeconn"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 )
 
@@ -38,6 +39,15 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	}
 	spareFlash(config)
 	core := &config.KubeAPIs.ControlPlane
+	if s.ownStore != "" {
+		conn, err := storeconn.Open(s.ownStore)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		core.Generic.RESTOptionsGetter = conn.Share(core.Generic.RESTOptionsGetter)
+		config.ApiExtensions.ExtraConfig.CRDRESTOptionsGetter = conn.Share(config.ApiExtensions.ExtraConfig.CRDRESTOptionsGetter)
+	}
 	if chain, ok := core.Generic.AdmissionControl.(podsecurity.Chain); ok { // all of upstream's chains are
 		core.Generic.AdmissionControl = podsecurity.Quiet(chain, core.VersionedInformers.Core().V1().Namespaces().Lister())
 	}

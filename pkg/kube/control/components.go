@@ -21,10 +21,14 @@ type components struct {
 	apiserver *apiserveroptions.ServerRunOptions
 	manager   *manageroptions.KubeControllerManagerOptions
 	scheduler *scheduleroptions.Options
+	ownStore  string // the endpoint of this machine's store; "": the data are in an etcd elsewhere
 }
 
 func newComponents(o Options) (*components, error) {
 	s := &components{apiserver: apiserveroptions.NewServerRunOptions(), scheduler: scheduleroptions.NewOptions()}
+	if len(o.Etcd.Servers) == 0 {
+		s.ownStore = o.Store
+	}
 	var err error
 	if s.manager, err = manageroptions.NewKubeControllerManagerOptions(); err != nil {
 		return nil, fmt.Errorf("kube-controller-manager options: %w", err)
