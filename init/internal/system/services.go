@@ -85,6 +85,8 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 		},
 		{
 			Name: "control", Argv: []string{"/usr/bin/cairn-kube", "control", "--config", conf}, Notify: true, After: []string{"join", "store"},
+			// Most of its 5000 goroutines need less stack than the average, which Go would give each new one.
+			Env:          []string{"GODEBUG=adaptivestackstart=0"},
 			ReadyTimeout: 15 * time.Minute, // a very slow machine needs more than the usual five, and would need them again
 			OOMScore:     -950, MemoryLimit: memory{40, 200 * mib, 4096 * mib}.of(total), GOGC: 30, StopGrace: 15 * time.Second,
 		},

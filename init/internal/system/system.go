@@ -10,6 +10,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"runtime/debug"
 	"strings"
 	"sync"
 	"time"
@@ -83,6 +84,9 @@ func newMachine(opt Options, r *reaper.Reaper, abort context.CancelCauseFunc) *m
 	return m
 }
 
+// idleGCPercent is GOGC after the boot.
+const idleGCPercent = 25
+
 // Run boots the node, runs it and takes it down. It returns what the machine does next. If it returns an error, a phase
 // failed, no services run, and the caller shows the emergency screen.
 func Run(ctx context.Context, opt Options) (power.Action, error) {
@@ -117,6 +121,9 @@ func Run(ctx context.Context, opt Options) (power.Action, error) {
 			return err
 		})
 	}
+	// From here on init has little to do. Go's default would let it collect 4 MB of garbage first.
+	debug.SetGCPercent(idleGCPercent)
+	debug.FreeOSMemory()
 	action := m.wait(ctx)
 	m.shutdown(ctx, action)
 	return action, nil

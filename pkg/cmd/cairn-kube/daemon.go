@@ -66,8 +66,8 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 	ctx, cancel := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer cancel()
 	onIdle := timerslack.Follow
-	if name == "containerd" {
-		onIdle = nil // pods would inherit the slack
+	if name == "containerd" || name == "dns" {
+		onIdle = nil // pods would inherit the slack, or wait for it
 	}
 	go gcpace.Run(ctx, onIdle)
 	switch name {

@@ -29,7 +29,8 @@ const (
 	percentPerMiB = 20 // for each MiB that the process allocates in a second
 
 	// busyShare is the part of a core from which a process counts as busy. On a slow machine it may still allocate little.
-	busyShare = 0.15
+	// An idle control plane needs 0.2 of an emulated core.
+	busyShare = 0.5
 
 	// roomShare is the part of the machine's available memory that one process may fill with garbage: a quarter.
 	roomShare = 4
