@@ -116,24 +116,26 @@ func measureStore(ctx context.Context, b *image.Builder, o benchStoreOptions, wo
 
 // benchClusterOptions are the flags of "build.sh bench cluster".
 type benchClusterOptions struct {
-	quick bool
-	idle  time.Duration
-	out   string
+	quick      bool
+	idle, rest time.Duration
+	out        string
 }
 
 func benchClusterCommand() *cobra.Command {
 	var o benchClusterOptions
 	cmd := &cobra.Command{
-		Use:   "cluster [size|vm|kernels|batteries|single|cluster]...",
-		Short: "Measure machines and clusters beside vanilla Kubernetes: an hour (needs root)",
+		Use:   "cluster [size|vm|kernels|shop|batteries|single|cuts|cluster]...",
+		Short: "Measure machines and clusters beside vanilla Kubernetes: two and a half hours (needs root)",
 		Long: "Measure machines and clusters beside vanilla Kubernetes of the same version, from the same modules: etcd, containerd\n" +
 			"and Kubernetes' own programs with kubeadm's flags. Both run as machines in namespaces of this one. Power-on to Ready,\n" +
 			"what idle machines use, pods started and deleted, and the API's latency meanwhile.\n\n" +
 			"  size       the compressed image, and each battery's part of it\n" +
 			"  vm         the memory of an idle server with 1 GiB, in QEMU\n" +
 			"  kernels    that server's start and memory beside one with --kernel small, which takes half an hour to compile\n" +
+			"  shop       a server with 2 GiB in QEMU, with CRDs like those of cert-manager, Flux and Prometheus, and 20 pods\n" +
 			"  batteries  the memory of each battery\n" +
 			"  single     a single server beside vanilla\n" +
+			"  cuts       from power-on after a cut to an application's first answer, with one server and with three\n" +
 			"  cluster    three servers and an agent beside vanilla",
 		Example:   "  ./build.sh bench cluster\n  ./build.sh bench cluster --quick\n  ./build.sh bench cluster size vm --idle 1h",
 		Args:      cobra.OnlyValidArgs,
@@ -142,9 +144,11 @@ func benchClusterCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.BoolVar(&o.quick, "quick", false, "a single server each, a few minutes: shows that it works, its figures are no basis for anything")
+	f.DurationVar(&o.rest, "rest", clusterbench.Full.Rest, "for how long machines are left alone after they were used once")
 	f.DurationVar(&o.idle, "idle", clusterbench.Full.Idle, "for how long idle machines are watched")
 	f.StringVar(&o.out, "out", "out/bench", "directory of the outputs")
 	cmd.MarkFlagsMutuallyExclusive("quick", "idle")
+	cmd.MarkFlagsMutuallyExclusive("quick", "rest")
 	return cmd
 }
 
@@ -162,7 +166,7 @@ func benchCluster(cmd *cobra.Command, o benchClusterOptions, parts []string) err
 		return err
 	}
 	measured := clusterbench.Options{Plan: clusterbench.Full, Dir: filepath.Join(out, "work")}
-	measured.Plan.Idle = o.idle
+	measured.Plan.Idle, measured.Plan.Rest = o.idle, o.rest
 	if o.quick {
 		measured.Plan = clusterbench.Quick
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"strconv"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -121,27 +122,28 @@ func report(ctx context.Context, m Machine, timeline []event, out io.Writer) err
 
 // UsedMemory is MemTotal - MemAvailable on m, in bytes.
 func UsedMemory(ctx context.Context, m Machine) (int64, error) {
-	total, available, err := Memory(ctx, m)
-	return total - available, err
+	memory, err := ReadMemory(ctx, m)
+	return memory.Total - memory.Available, err
 }
 
-// Memory returns MemTotal and MemAvailable of proc_meminfo(5) on m, in bytes.
-func Memory(ctx context.Context, m Machine) (total, available int64, err error) {
+// Memory has MemTotal, MemAvailable, and SwapTotal - SwapFree of proc_meminfo(5), in bytes.
+type Memory struct{ Total, Available, Swapped int64 }
+
+// ReadMemory returns the memory of m.
+func ReadMemory(ctx context.Context, m Machine) (Memory, error) {
 	text, err := m.Run(ctx, "cat /proc/meminfo")
 	if err != nil {
-		return 0, 0, err
+		return Memory{}, err
 	}
-	for _, f := range []struct {
-		re *regexp.Regexp
-		to *int64
-	}{{regexp.MustCompile(`MemTotal: +(\d+) kB`), &total}, {regexp.MustCompile(`MemAvailable: +(\d+) kB`), &available}} {
-		match := f.re.FindStringSubmatch(text)
+	kB := map[string]int64{}
+	for _, name := range []string{"MemTotal", "MemAvailable", "SwapTotal", "SwapFree"} {
+		match := regexp.MustCompile(name + `: +(\d+) kB`).FindStringSubmatch(text)
 		if match == nil {
-			return 0, 0, fmt.Errorf("/proc/meminfo of %s lacks %s", m.Name(), f.re)
+			return Memory{}, fmt.Errorf("/proc/meminfo of %s lacks %s", m.Name(), name)
 		}
-		if _, err := fmt.Sscan(match[1], f.to); err != nil {
-			return 0, 0, err
+		if kB[name], err = strconv.ParseInt(match[1], 10, 64); err != nil {
+			return Memory{}, err
 		}
 	}
-	return total << 10, available << 10, nil
+	return Memory{kB["MemTotal"] << 10, kB["MemAvailable"] << 10, (kB["SwapTotal"] - kB["SwapFree"]) << 10}, nil
 }

@@ -30,6 +30,8 @@ type cairn struct {
 
 func (*cairn) name() string { return "cairn" }
 
+func (*cairn) applicationPort() uint16 { return balancerPort }
+
 func (*cairn) programs() map[string]string { return nil }
 
 func (k *cairn) prepare(c *cluster) error {

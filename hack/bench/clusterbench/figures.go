@@ -50,16 +50,19 @@ func (a account) of(names []string) (sum usage, ok bool) {
 // idleFigures are those of a role: in sum, and by job.
 func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 	label := "idle " + role.name + ": "
-	memory := bench.Budget{}
-	if role.role == agent {
+	var memory, processor, written bench.Budget
+	switch {
+	case role.role == agent:
 		memory = bench.AtMost(agentMiB)
+	case role.name == singleServer:
+		memory, processor, written = bench.AtMostPeer(memoryGoal), bench.AtMostPeer(processorGoal), bench.AtMost(writtenMB)
 	}
 	r.add(label+"in use", "MiB", memory, mebibytes(used[0].inUse), mebibytes(used[1].inUse))
 	both := pair[account]{used[0].account, used[1].account}
 	sum := pair[usage]{both[0].total(), both[1].total()}
-	r.memoryFigures(label+"all", sum[0], sum[1], hours)
+	r.memoryFigures(label+"all", sum, hours, processor)
 	perDay := func(u usage) float64 { return 24 * megabytes(u.written) / hours }
-	r.add(label+"written per day", "MB", bench.Budget{}, perDay(sum[0]), perDay(sum[1]))
+	r.add(label+"written per day", "MB", written, perDay(sum[0]), perDay(sum[1]))
 	if etcd, ok := both[1].of([]string{"etcd"}); ok && role.name == singleServer {
 		r.add(label+"written per day, beside etcd alone", "MB", bench.AtMostPeer(halfOfEtcd), perDay(sum[0]), perDay(etcd))
 	}
@@ -67,7 +70,7 @@ func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 		a, ours := both[0].of(j.cairn)
 		b, theirs := both[1].of(j.vanilla)
 		if ours {
-			r.memoryFigures(label+j.name, a, b, hours)
+			r.memoryFigures(label+j.name, pair[usage]{a, b}, hours, bench.Budget{})
 		} else if theirs {
 			r.notes = append(r.notes, fmt.Sprintf("%sno process of Cairn for %s", label, j.name))
 		}
@@ -79,7 +82,8 @@ func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 
 // memoryFigures tell also of processor time. A peer that uses nothing at all
 // has no such process.
-func (r *run) memoryFigures(label string, cairn, peer usage, hours float64) {
+func (r *run) memoryFigures(label string, used pair[usage], hours float64, processor bench.Budget) {
+	cairn, peer := used[0], used[1]
 	beside := func(value float64) float64 {
 		if peer.count == 0 {
 			return math.NaN()
@@ -88,7 +92,7 @@ func (r *run) memoryFigures(label string, cairn, peer usage, hours float64) {
 	}
 	r.add(label+", anonymous", "MiB", bench.Budget{}, mebibytes(cairn.anonymous), beside(mebibytes(peer.anonymous)))
 	r.add(label+", PSS", "MiB", bench.Budget{}, mebibytes(cairn.pss), beside(mebibytes(peer.pss)))
-	r.add(label+", processor time per hour", "s", bench.Budget{}, cairn.cpu.Seconds()/hours, beside(peer.cpu.Seconds()/hours))
+	r.add(label+", processor time per hour", "s", processor, cairn.cpu.Seconds()/hours, beside(peer.cpu.Seconds()/hours))
 }
 
 // String tells the memory of each process.
@@ -109,7 +113,7 @@ func (r *run) loadFigures(l pair[loaded]) {
 	}
 	cairn, peer := median(func(l loaded) []time.Duration { return l.start })
 	r.addSeconds(label+"created to all Ready", bench.Budget{}, cairn, peer)
-	r.add(label+"started per minute", "1/min", bench.Budget{}, float64(n)/cairn.Minutes(), float64(n)/peer.Minutes())
+	r.add(label+"started per minute", "1/min", bench.AtLeastPeer(rateGoal), float64(n)/cairn.Minutes(), float64(n)/peer.Minutes())
 	cairn, peer = median(func(l loaded) []time.Duration { return l.cpu })
 	r.addSeconds(label+"processor time of the machine while they start", bench.Budget{}, cairn, peer)
 	cairn, peer = median(func(l loaded) []time.Duration { return l.gone })
@@ -122,12 +126,16 @@ func (r *run) loadFigures(l pair[loaded]) {
 	for kind, name := range requestNames() {
 		took := pair[[]time.Duration]{l[0].latencies[kind], l[1].latencies[kind]}
 		for _, p := range []float64{0.5, 0.99} {
-			r.add(fmt.Sprintf("%s%d clients, %s, p%.0f", label, clients, name, 100*p), "ms", bench.Budget{},
+			var budget bench.Budget
+			if p == 0.99 && strings.HasPrefix(name, "LIST") {
+				budget = bench.AtMostPeer(listGoal)
+			}
+			r.add(fmt.Sprintf("%s%d clients, %s, p%.0f", label, clients, name, 100*p), "ms", budget,
 				bench.Milliseconds(bench.Percentile(took[0], p)), bench.Milliseconds(bench.Percentile(took[1], p)))
 		}
 	}
 	asked := time.Duration(r.Plan.Rounds) * r.Plan.Asked
-	r.add(fmt.Sprintf("%s%d clients, requests", label, clients), "1/s", bench.Budget{}, l[0].latencies.rate(asked), l[1].latencies.rate(asked))
+	r.add(fmt.Sprintf("%s%d clients, requests", label, clients), "1/s", bench.AtLeastPeer(rateGoal), l[0].latencies.rate(asked), l[1].latencies.rate(asked))
 }
 
 // rate is how many requests a second were answered.

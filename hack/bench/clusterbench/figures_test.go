@@ -47,11 +47,11 @@ func TestIdleFigures(t *testing.T) {
 		cairn, peer float64
 		budget      string
 	}{
-		{"in use", 150, 300, ""},
+		{"in use", 150, 300, "≤ 0.62x"},
 		{"all, anonymous", 114, 230, ""},
 		{"all, PSS", 146, 361, ""},
-		{"all, processor time per hour", 8, 0, ""},
-		{"written per day", 48, 192, ""},
+		{"all, processor time per hour", 8, 0, "≤ 0.5x"},
+		{"written per day", 48, 192, "≤ 147"},
 		{"written per day, beside etcd alone", 48, 144, "≤ 0.5x"},
 		{"store, PSS", 20, 60, ""},
 		{"control plane, anonymous", 100, 200, ""},

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/cairn-os/cairn/hack/bench"
 	"github.com/cairn-os/cairn/pkg/kube/battery/enabled"
@@ -64,7 +65,7 @@ func (r *run) batteryMemory(ctx context.Context) (err error) {
 		servers = append(servers, c.machines[0])
 	}
 	used := make([]float64, len(servers))
-	if err := r.sample(ctx, func() error {
+	if err := r.sample(ctx, r.Plan.Settle, func() error {
 		for i, m := range servers {
 			a, err := m.account()
 			if err := errors.Join(err, m.alive()); err != nil {
@@ -87,10 +88,10 @@ func (r *run) batteryMemory(ctx context.Context) (err error) {
 // samples is how often memory is read. It rises and falls with the garbage collector.
 const samples = 10
 
-// sample lets machines settle, and then calls read at even intervals.
-func (r *run) sample(ctx context.Context, read func() error) error {
+// sample leaves machines alone for settle, and then calls read at even intervals.
+func (r *run) sample(ctx context.Context, settle time.Duration, read func() error) error {
 	r.step.Update("idle")
-	err := retry.Pause(ctx, r.Plan.Settle)
+	err := retry.Pause(ctx, settle)
 	for i := 0; i < samples && err == nil; i++ {
 		if err = retry.Pause(ctx, r.Plan.Idle/samples); err == nil {
 			err = read()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/cairn-os/cairn/hack/bench"
@@ -38,10 +39,20 @@ func (r *run) idle(ctx context.Context, both pair[*cluster], roles []roleName) e
 		return err
 	}
 	if n := len(both[0].machines); n > 1 {
-		r.addSeconds(fmt.Sprintf("%d machines, first start: power-on of all to all Ready", n), bench.AtMostPeer(startGoal), both[0].formed, both[1].formed)
+		r.addSeconds(fmt.Sprintf("%d machines, first start: power-on of all to all Ready", n), bench.AtMostPeer(firstStartGoal), both[0].formed, both[1].formed)
 	}
-	r.step.Update("idle: settle")
-	if err := retry.Pause(ctx, r.Plan.Settle); err != nil {
+	for _, c := range both {
+		r.step.Update("idle: use " + c.kind.name() + " once")
+		o, err := newOwner(r.Built.Tree, filepath.Join(c.dir, "owner"), c.machines[0].config)
+		if err != nil {
+			return err
+		}
+		if err := o.useOnce(ctx); err != nil {
+			return fmt.Errorf("%s: %w", c.kind.name(), err)
+		}
+	}
+	r.step.Update("idle: rest")
+	if err := retry.Pause(ctx, r.Plan.Rest); err != nil {
 		return err
 	}
 	var before pair[map[*machine]account]

@@ -45,6 +45,8 @@ type kind interface {
 	// process names a process by its command line; "" is for one that does not
 	// count, for it is the benchmark's own.
 	process(argv []string) string
+	// applicationPort is where a machine answers for the Service of answer.go.
+	applicationPort() uint16
 	// programs are those that a machine has besides the built tree's, by path
 	// without a leading slash.
 	programs() map[string]string

@@ -21,6 +21,7 @@ import (
 type Plan struct {
 	Starts int           // of each sort
 	Settle time.Duration // for how long a machine is left alone before it counts as idle
+	Rest   time.Duration // the same, after it was used once
 	Idle   time.Duration // for how long it is watched then
 	Pods   int
 	Rounds int           // in which pods start and go, and in which clients ask
@@ -28,33 +29,42 @@ type Plan struct {
 	Parts  []string      // of Parts
 }
 
-// Parts are what can be measured: the image's size, a server in QEMU, that server beside one with the small kernel, the
-// memory of each battery, and beside vanilla Kubernetes a single server and a cluster.
-var Parts = []string{"size", "vm", "kernels", "batteries", "single", "cluster"}
+// Parts are what can be measured: the image's size, a server in QEMU, that server beside one with the small kernel, a
+// shop's server, the memory of each battery, and beside vanilla Kubernetes a single server, power cuts and a cluster.
+var Parts = []string{"size", "vm", "kernels", "shop", "batteries", "single", "cuts", "cluster"}
 
 // NeedsPeer reports whether vanilla Kubernetes takes part.
 func (p Plan) NeedsPeer() bool {
-	return slices.Contains(p.Parts, "single") || slices.Contains(p.Parts, "cluster")
+	return slices.Contains(p.Parts, "single") || slices.Contains(p.Parts, "cuts") || slices.Contains(p.Parts, "cluster")
 }
 
-// Full takes about an hour.
-var Full = Plan{Starts: 3, Settle: time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
+// Full takes about two and a half hours.
+var Full = Plan{Starts: 3, Settle: time.Minute, Rest: 10 * time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
 
 // Quick takes about three minutes.
-var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"single"}}
+var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Rest: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"single"}}
 
 // Budgets. The report marks the figures that miss theirs.
 const (
-	serverMiB    = 330 // a whole server, idle
-	imageMB      = 170
-	kernelMiB    = 20   // what Debian's kernel may use beyond the small one
-	kernelStart  = 1.15 // of the small kernel's time
-	batteriesMiB = 30
-	batteriesMB  = 8
-	agentMiB     = 128 // a whole agent, idle
-	perPodMB     = 6   // a pod's shim and pause
-	startGoal    = 1   // of vanilla's time
-	halfOfEtcd   = 0.5 // of what etcd writes
+	serverMiB      = 280 // a whole server, idle
+	smallKernelMiB = 260 // the same with the small kernel
+	imageMB        = 170
+	kernelMiB      = 20   // what Debian's kernel may use beyond the small one
+	kernelStart    = 1.15 // of the small kernel's time
+	batteriesMiB   = 30
+	batteriesMB    = 8
+	agentMiB       = 128 // a whole agent, idle
+	perPodMB       = 6   // a pod's shim and pause
+	halfOfEtcd     = 0.5 // of what etcd writes
+	writtenMB      = 147 // by a single server in a day
+
+	// These are shares of vanilla's figures.
+	firstStartGoal = 0.7
+	restartGoal    = 0.8
+	memoryGoal     = 0.62 // of an idle single server
+	processorGoal  = 0.5  // the same
+	rateGoal       = 1    // requests a second, and pods a minute
+	listGoal       = 1.2  // p99
 )
 
 // PeerInit is the main that a vanilla machine starts with, for
@@ -99,6 +109,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	finish := bench.Begin(ctx, peer)
 	parts := map[string]func(context.Context) error{
 		"size": r.sizes, "vm": r.wholeMachine, "kernels": r.kernels, "batteries": r.batteryMemory, "single": r.single, "cluster": r.three,
+		"shop": r.shop, "cuts": r.cuts,
 	}
 	for _, name := range o.Plan.Parts {
 		if err := r.part(ctx, name, parts[name]); err != nil {
@@ -113,10 +124,11 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	report.Notes = append(r.notes,
 		fmt.Sprintf("starts: median of %d, on an empty disk; \"again\" is after a power cut, with the disk kept; cold is without the disk cache", r.Plan.Starts),
 		fmt.Sprintf("pods: median of %d times; API: clients ask for %d times %s, with both systems and all pods on this machine", r.Plan.Rounds+1, r.Plan.Rounds, r.Plan.Asked),
-		fmt.Sprintf("idle: after %s of settling, for %s; processor time and written bytes are scaled from that", r.Plan.Settle, r.Plan.Idle),
+		fmt.Sprintf("idle: %s after kubectl apply, kubectl explain and helm install, for %s; processor time and written bytes are scaled from that", r.Plan.Rest, r.Plan.Idle),
 		"memory: anonymous and PSS are of smaps_rollup; the sums of a machine leave out pods, and vanilla's its service manager",
 		"in use: what the machine's cgroup is charged without disk cache, kernel memory and files in memory included; nearest to a real machine's MemTotal - MemAvailable",
 		"a LIST that is not from the cache waits, under writes, for the store to tell the cache of its progress: the apiserver asks each 100 ms",
+		"an answer through a load balancer: vanilla has none, and answers on a node port",
 		"vanilla's certificates are there before its first start; its pod network is two lines of CNI configuration",
 	)
 	return report, nil
@@ -204,6 +216,14 @@ func (r *run) single(ctx context.Context) (err error) {
 		return err
 	}
 	return r.load(ctx, both)
+}
+
+// cuts measures the first answer after a power cut, of one server and of three.
+func (r *run) cuts(ctx context.Context) error {
+	if err := r.answers(ctx, 1, 131); err != nil {
+		return err
+	}
+	return r.answers(ctx, 3, 133)
 }
 
 // three measures clusters of three servers and an agent.

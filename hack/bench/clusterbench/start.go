@@ -164,8 +164,12 @@ func (r *run) starts(ctx context.Context, both pair[*cluster]) error {
 		if err != nil {
 			return err
 		}
-		r.addSeconds(sort.name+": power-on to Ready", bench.AtMostPeer(startGoal), bench.Median(ready[0]), bench.Median(ready[1]))
-		r.addSeconds(sort.name+": power-on to a pod runs", bench.AtMostPeer(startGoal), bench.Median(pod[0]), bench.Median(pod[1]))
+		goal := bench.AtMostPeer(firstStartGoal)
+		if sort.kept {
+			goal = bench.AtMostPeer(restartGoal)
+		}
+		r.addSeconds(sort.name+": power-on to Ready", goal, bench.Median(ready[0]), bench.Median(ready[1]))
+		r.addSeconds(sort.name+": power-on to a pod runs", goal, bench.Median(pod[0]), bench.Median(pod[1]))
 	}
 	return nil
 }

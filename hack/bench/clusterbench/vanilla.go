@@ -47,6 +47,8 @@ type vanilla struct {
 
 func (*vanilla) name() string { return "vanilla" }
 
+func (*vanilla) applicationPort() uint16 { return nodePort }
+
 func (k *vanilla) programs() map[string]string { return k.upstream.Files }
 
 // tls is where the certificates of m are on this machine.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/hack/bench"
@@ -13,21 +14,32 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
 
-// bootVM starts a new server of 1 GiB in QEMU, and returns how long it took from power-on to Ready. The caller kills it.
-func (r *run) bootVM(ctx context.Context, built *image.Output) (*runner.VM, time.Duration, error) {
+// smallMiB is the memory of the smallest server.
+const smallMiB = 1024
+
+// vm is a server in QEMU that is Ready.
+type vm struct {
+	*runner.VM
+	api   *runner.Cluster
+	owner owner
+	start time.Duration // from power-on to Ready
+}
+
+// bootVM starts a new server in QEMU. The caller kills it.
+func (r *run) bootVM(ctx context.Context, built *image.Output, memoryMiB int) (*vm, error) {
 	if err := os.MkdirAll(r.Dir, 0o755); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	dir, err := os.MkdirTemp(r.Dir, "vm")
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
-	m, err := runner.NewVM(built, runner.VMOptions{Name: "bench", Dir: dir, DiskSize: 6 << 30, MemoryMiB: 1024})
+	m, err := runner.NewVM(built, runner.VMOptions{Name: "bench", Dir: dir, DiskSize: 6 << 30, MemoryMiB: memoryMiB})
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	if err := m.Start(ctx); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	boot, cancel := context.WithTimeout(ctx, 15*time.Minute)
 	defer cancel()
@@ -36,37 +48,66 @@ func (r *run) bootVM(ctx context.Context, built *image.Output) (*runner.VM, time
 		err = api.WaitNodeReady(boot, m.Name())
 	}
 	if err != nil {
-		return nil, 0, errors.Join(err, m.Kill())
+		return nil, errors.Join(err, m.Kill())
 	}
-	return m, time.Since(m.PowerOn()), nil
+	return &vm{VM: m, api: api, owner: owner{built.Tree, dir}, start: time.Since(m.PowerOn())}, nil
 }
 
-// memory is MemTotal and MemAvailable, in MiB.
-type memory struct{ total, available float64 }
+// memory is MemTotal, MemAvailable, and SwapTotal - SwapFree, in MiB.
+type memory struct{ total, available, swapped float64 }
 
-// idleVMs starts a server of each image, and returns their memory once they are idle.
+func (m memory) used() float64 { return m.total - m.available + m.swapped }
+
+func (m *vm) memory(ctx context.Context) (memory, error) {
+	got, err := runner.ReadMemory(ctx, m)
+	return memory{mebibytes(got.Total), mebibytes(got.Available), mebibytes(got.Swapped)}, err
+}
+
+// noteProcesses adds a note with the memory of the machine's processes and of its kernel.
+func (m *vm) noteProcesses(ctx context.Context, r *run, label string) error {
+	text, err := m.Run(ctx, `for p in /proc/[0-9]*; do
+		echo "$(tr '\0' ' ' <$p/cmdline | sed 's/.*cairn-kube //; s/ .*//; s,.*/,,') $(grep -E '^(RssAnon|VmSwap)' $p/status | xargs)"
+	done 2>/dev/null | awk 'NF == 7 {n[$1] += $3 + $6} END {for (p in n) if (n[p] > 1024) printf "%s %.0f, ", p, n[p] / 1024}'
+	awk '/^(SUnreclaim|PageTables|KernelStack|Shmem|VmallocUsed):/ {printf "%s %.0f, ", $1, $2 / 1024}' /proc/meminfo`)
+	r.notes = append(r.notes, fmt.Sprintf("%s, MiB anonymous and of the kernel: %s", label, strings.Trim(strings.ReplaceAll(text, ":", ""), ", \n")))
+	return err
+}
+
+// idleVMs starts a server of each image, uses it once, and returns their memory once they are idle.
 func (r *run) idleVMs(ctx context.Context, images ...*image.Output) (idle []memory, err error) {
-	var machines []*runner.VM
+	var machines []*vm
 	for _, built := range images {
-		var m *runner.VM
-		if m, _, err = r.bootVM(ctx, built); err != nil {
+		var m *vm
+		if m, err = r.bootVM(ctx, built, smallMiB); err != nil {
 			return nil, err
 		}
 		defer func() { err = errors.Join(err, m.Kill()) }()
+		if err := m.owner.useOnce(ctx); err != nil {
+			return nil, err
+		}
 		machines = append(machines, m)
 	}
 	idle = make([]memory, len(machines))
-	return idle, r.sample(ctx, func() error {
+	if err := r.sample(ctx, r.Plan.Rest, func() error {
 		for i, m := range machines {
-			total, available, err := runner.Memory(ctx, m)
+			now, err := m.memory(ctx)
 			if err != nil {
 				return err
 			}
-			idle[i].total += mebibytes(total) / samples
-			idle[i].available += mebibytes(available) / samples
+			idle[i].total += now.total / samples
+			idle[i].available += now.available / samples
+			idle[i].swapped += now.swapped / samples
 		}
 		return nil
-	})
+	}); err != nil {
+		return nil, err
+	}
+	for i, m := range machines {
+		if err := m.noteProcesses(ctx, r, "idle server with Linux "+images[i].Release.Kernel); err != nil {
+			return nil, err
+		}
+	}
+	return idle, nil
 }
 
 // wholeMachine measures the real image with its kernel.
@@ -75,7 +116,7 @@ func (r *run) wholeMachine(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.add("idle server with 1 GiB in QEMU: MemTotal - MemAvailable", "MiB", bench.AtMost(serverMiB), idle[0].total-idle[0].available, math.NaN())
+	r.add("idle server with 1 GiB in QEMU: MemTotal - MemAvailable + swap", "MiB", bench.AtMost(serverMiB), idle[0].used(), math.NaN())
 	return nil
 }
 
@@ -87,11 +128,11 @@ func (r *run) kernels(ctx context.Context) error {
 		for turn := range images {
 			i := (round + turn) % 2
 			r.step.Update(fmt.Sprintf("start %d/%d, Linux %s", round+1, r.Plan.Starts, images[i].Release.Kernel))
-			m, took, err := r.bootVM(ctx, images[i])
+			m, err := r.bootVM(ctx, images[i], smallMiB)
 			if err != nil {
 				return err
 			}
-			starts[i] = append(starts[i], took)
+			starts[i] = append(starts[i], m.start)
 			if err := m.Kill(); err != nil {
 				return err
 			}
@@ -102,6 +143,7 @@ func (r *run) kernels(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.add("idle server with the small kernel: MemTotal - MemAvailable + swap", "MiB", bench.AtMost(smallKernelMiB), idle[1].used(), math.NaN())
 	r.add("beside the small kernel: MemAvailable, idle", "MiB", bench.Budget{}, idle[0].available, idle[1].available)
 	r.add("beside the small kernel: more memory", "MiB", bench.AtMost(kernelMiB), idle[1].available-idle[0].available, math.NaN())
 	r.notes = append(r.notes, "beside the small kernel: the peer is Cairn with --kernel small; more memory is less MemAvailable, so the kernel's own code counts")
