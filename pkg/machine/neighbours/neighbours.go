@@ -66,6 +66,8 @@ type Share struct {
 	mu     sync.Mutex // guards wanted, and the fields of its entries
 	wanted map[string]*want
 
+	asked sync.Map // when each neighbour last asked for a file
+
 	listing sync.Mutex // guards what follows
 	peers   []*peer
 	listed  time.Time
@@ -85,6 +87,7 @@ type peer struct {
 	Neighbour
 	transport *http.Transport
 	shunned   time.Time // when it last failed
+	forgiven  time.Time // when it was last asked again early
 }
 
 var fileName = regexp.MustCompile(`^[0-9a-f]{64}[.a-z0-9]{1,20}$`)
@@ -178,6 +181,9 @@ func (s *Share) current(ctx context.Context) []*peer {
 		}
 		s.listed = time.Now()
 	}
+	for _, p := range s.peers {
+		s.forgive(p)
+	}
 	return slices.DeleteFunc(slices.Clone(s.peers), func(p *peer) bool { return time.Since(p.shunned) < shun })
 }
 
@@ -202,6 +208,16 @@ func (s *Share) fail(p *peer, err error) {
 		s.Log.Warn("a neighbour is not asked for files for a minute", "neighbour", p.Name, "error", err)
 	}
 	p.shunned = time.Now()
+}
+
+// forgive ends the shunning of a neighbour that has asked for a file since: it is back, and may be the one that downloads the file. It
+// does so once in a period, because a neighbour that can ask may still be unable to answer. The caller holds s.listing.
+func (s *Share) forgive(p *peer) {
+	asked, found := s.asked.Load(p.Name)
+	isBack := found && asked.(time.Time).After(p.shunned)
+	if isBack && time.Since(p.shunned) < shun && time.Since(p.forgiven) >= shun {
+		p.shunned, p.forgiven = time.Time{}, time.Now()
+	}
 }
 
 // ask returns the file if p has it or is about to get it, and else nil.
@@ -265,6 +281,7 @@ func (s *Share) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusForbidden)
 		return
 	}
+	s.asked.Store(asker, time.Now())
 	s.mu.Lock()
 	wanted := s.wanted[name]
 	if wanted != nil && !wanted.downloading && asker < s.Node {

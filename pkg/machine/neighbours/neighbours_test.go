@@ -101,6 +101,22 @@ func TestAlteredFile(t *testing.T) {
 	}
 }
 
+// TestNeighbourIsBack has a node restart within the minute in which the other one does not ask it.
+func TestNeighbourIsBack(t *testing.T) {
+	shares, _ := newShop(t, 2)
+	restarted := shares[1].current(t.Context())[0]
+	for _, want := range []int32{1, 2} { // the second time, the neighbour counts as broken
+		shares[1].fail(restarted, errors.New("no power"))
+		var downloads atomic.Int32
+		for _, s := range shares {
+			get(t, s, fmt.Sprint(want), &downloads)
+		}
+		if downloads.Load() != want {
+			t.Errorf("after failure %d a file is downloaded %d times; want %[1]d", want, downloads.Load())
+		}
+	}
+}
+
 func TestLayers(t *testing.T) {
 	shares, log := newShop(t, 3)
 	pull := func(m *Mirror, want int) string {
