@@ -23,7 +23,7 @@ const (
 	mib = 1 << 20
 
 	// The values of GOGC, in percent.
-	idlePercent   = 15
+	idlePercent   = 10
 	shortPercent  = 30 // the least under load, also when the machine has no memory to spare
 	mostPercent   = 150
 	percentPerMiB = 20 // for each MiB that the process allocates in a second

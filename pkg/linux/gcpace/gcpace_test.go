@@ -18,16 +18,16 @@ func TestPacer(t *testing.T) {
 		percent      int
 		release      bool
 	}{
-		{"idle", 10, 2, 4000, 15, false},
+		{"idle", 10, 2, 4000, 10, false},
 		{"a little work", 10, 25, 4000, 50, false},
-		{"idle again, with little to give back", 30, 2, 4000, 15, false},
+		{"idle again, with little to give back", 30, 2, 4000, 10, false},
 		{"a burst", 1, 80, 4000, 150, false},
 		{"the machine fills up", 1, 80, 400, 100, false},
 		{"the machine is full", 1, 80, 40, 30, false},
 		{"a pause in the burst", 10, 2, 4000, 150, false},
-		{"the burst is over", 10, 2, 4000, 15, true},
-		{"still idle", 10, 2, 4000, 15, false},
-		{"idle on a full machine", 10, 2, 0, 15, false},
+		{"the burst is over", 10, 2, 4000, 10, true},
+		{"still idle", 10, 2, 4000, 10, false},
+		{"idle on a full machine", 10, 2, 0, 10, false},
 	} {
 		now := sample{
 			at: before.at.Add(time.Duration(step.seconds) * time.Second), allocated: before.allocated + step.allocatedMiB*mib,

@@ -17,7 +17,7 @@ import (
 
 const (
 	// Idle is for a process with little to do. Go's scheduler sleeps for microseconds, so a busy process needs Usual.
-	Idle = 20 * time.Millisecond
+	Idle = 50 * time.Millisecond
 	// Usual is the kernel's default.
 	Usual = 50 * time.Microsecond
 )
