@@ -4,10 +4,12 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math/big"
 	"net/http"
 	"net/netip"
 	"os"
@@ -23,6 +25,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -35,6 +38,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
+	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
 
@@ -372,9 +376,19 @@ func testOperator(t *testing.T, o Options) {
 		t.Errorf("problems = %v; want the store's: there is none", state.Problems)
 	}
 	testTokens(t, client)
+	client.Operator = "local"
+	lastYear := time.Now().AddDate(-1, 0, 0)
+	old, err := access.Record(t.Context(), clientOf(t, o), &x509.Certificate{SerialNumber: big.NewInt(7), NotAfter: lastYear}, lastYear)
+	if err != nil {
+		t.Fatal(err)
+	}
 	text, err := client.Kubeconfig(t.Context(), controlapi.KubeconfigRequest{User: "ann", Groups: []string{"auditors"}, TTL: time.Hour, Server: o.url()})
 	if err != nil {
 		t.Fatal(err)
+	}
+	_, err = clientOf(t, o).CoreV1().Secrets(metav1.NamespaceSystem).Get(t.Context(), "cairn-kubeconfig-"+old.ID, metav1.GetOptions{})
+	if !apierrors.IsNotFound(err) {
+		t.Errorf("get the record of last year: %v; want that the new kubeconfig deleted it, past the policy", err)
 	}
 	config, err := clientcmd.RESTConfigFromKubeConfig(text)
 	if err != nil {
