@@ -11,11 +11,13 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/errors"
 	genericapiserver "k8s.io/apiserver/pkg/server"
+	aggregatorserver "k8s.io/kube-aggregator/pkg/apiserver"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver"
 	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
 	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 
+	"github.com/cairn-os/cairn/pkg/kube/control/openapi"
 	"github.com/cairn-os/cairn/pkg/kube/control/storeconn"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 )
@@ -51,29 +53,8 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	if chain, ok := core.Generic.AdmissionControl.(podsecurity.Chain); ok { // all of upstream's chains are
 		core.Generic.AdmissionControl = podsecurity.Quiet(chain, core.VersionedInformers.Core().V1().Namespaces().Lister())
 	}
-	var outermost atomic.Pointer[genericapiserver.GenericAPIServer]
-	withOpenAPI, err := onDemandOpenAPI(ctx, config, &outermost, log)
+	server, err := createServer(ctx, log, config, front)
 	if err != nil {
-		return fmt.Errorf("configure OpenAPI: %w", err)
-	}
-	// The aggregator's chain is the outermost. It passes other requests on to the apiserver and its extensions.
-	aggregator := config.Aggregator.GenericConfig
-	chain := aggregator.BuildHandlerChainFunc
-	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		return front(chain(withOpenAPI(api), c))
-	}
-	completed, err := config.Complete()
-	if err != nil {
-		return fmt.Errorf("complete configuration: %w", err)
-	}
-	core.Generic.DisabledPostStartHooks.Insert(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
-	server, err := apiserver.CreateServerChain(completed)
-	if err != nil {
-		return fmt.Errorf("create: %w", err)
-	}
-	outermost.Store(server.GenericAPIServer)
-	core.Generic.DisabledPostStartHooks.Delete(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
-	if err := addDefaultsHooks(server.GenericAPIServer, log, rbacrest.RESTStorageProvider{}, schedulingrest.RESTStorageProvider{}); err != nil {
 		return err
 	}
 	if extension != nil {
@@ -87,6 +68,41 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	}
 	dropDefinitions(core.Generic)
 	return prepared.Run(ctx)
+}
+
+// createServer is upstream's CreateServerChain, with front, with OpenAPI on demand, and with hooks that delay only the first start.
+func createServer(ctx context.Context, log *slog.Logger, config *apiserver.Config, front func(http.Handler) http.Handler) (*aggregatorserver.APIAggregator, error) {
+	var outermost atomic.Pointer[genericapiserver.GenericAPIServer]
+	withOpenAPI, err := onDemandOpenAPI(ctx, config, &outermost, log)
+	if err != nil {
+		return nil, fmt.Errorf("configure OpenAPI: %w", err)
+	}
+	// The aggregator's chain is the outermost. It passes other requests on to the apiserver and its extensions.
+	aggregator := config.Aggregator.GenericConfig
+	chain := aggregator.BuildHandlerChainFunc
+	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
+		return front(chain(withOpenAPI(api), c))
+	}
+	completed, err := config.Complete()
+	if err != nil {
+		return nil, fmt.Errorf("complete configuration: %w", err)
+	}
+	// The servers skip these hooks while they are created. addDefaultsHooks then adds them under the same names.
+	skipped := config.KubeAPIs.ControlPlane.Generic.DisabledPostStartHooks
+	skipped.Insert(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
+	server, err := apiserver.CreateServerChain(completed)
+	if err != nil {
+		return nil, fmt.Errorf("create: %w", err)
+	}
+	outermost.Store(server.GenericAPIServer)
+	for _, delegate := range delegates(server.GenericAPIServer) {
+		openapi.InstallEmpty(delegate.Handler.NonGoRestfulMux)
+	}
+	skipped.Delete(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
+	if err := addDefaultsHooks(server.GenericAPIServer, log, rbacrest.RESTStorageProvider{}, schedulingrest.RESTStorageProvider{}); err != nil {
+		return nil, err
+	}
+	return server, nil
 }
 
 // spareFlash slows down two leases that upstream renews every 10 s. They were two of the five things that an idle server writes.

@@ -43,14 +43,22 @@ func onDemandOpenAPI(ctx context.Context, config *apiserver.Config, server *atom
 	}
 	o := openapi.Options{V2: core.OpenAPIConfig, V3: core.OpenAPIV3Config, Build: typesVersion(core), Client: client, Log: log}
 	o.Routes = func() (all []*restful.Container) {
-		for next := server.Load().NextDelegate(); next != nil; next = next.NextDelegate() {
-			if s, ok := next.(*genericapiserver.GenericAPIServer); ok {
-				all = append(all, s.Handler.GoRestfulContainer)
-			}
+		for _, s := range delegates(server.Load()) {
+			all = append(all, s.Handler.GoRestfulContainer)
 		}
 		return all
 	}
 	return func(aggregator http.Handler) http.Handler { return openapi.Handler(ctx, o, aggregator) }, nil
+}
+
+// delegates returns the servers behind the aggregator: that of the built-in resources, and that of CRDs.
+func delegates(aggregator *genericapiserver.GenericAPIServer) (all []*genericapiserver.GenericAPIServer) {
+	for next := aggregator.NextDelegate(); next != nil; next = next.NextDelegate() {
+		if s, ok := next.(*genericapiserver.GenericAPIServer); ok {
+			all = append(all, s)
+		}
+	}
+	return all
 }
 
 // typesVersion returns what the built-in types depend on: the version of Kubernetes and its feature gates.

@@ -36,14 +36,14 @@ type catalog struct {
 
 // newCatalog returns a catalog that watches the CRDs from its first use until ctx ends.
 func newCatalog(ctx context.Context, o Options) *catalog {
-	c := &catalog{build: o.Build, crds: informers.NewCustomResourceDefinitionInformer(o.Client, 0, nil)}
+	c := &catalog{build: digest(o.Build), crds: informers.NewCustomResourceDefinitionInformer(o.Client, 0, nil)}
 	_ = c.crds.SetTransform(withoutSchemas) // it fails only after the start
 	c.start = sync.OnceFunc(func() { go c.crds.RunWithContext(ctx) })
 	c.builtIn = sync.OnceValue(func() map[string]groupVersion {
 		all := map[string]groupVersion{}
 		for _, container := range slices.Backward(o.Routes()) { // the first server that has a path answers it
 			for _, service := range container.RegisteredWebServices() {
-				all[strings.TrimPrefix(service.RootPath(), "/")] = groupVersion{hash: digest(o.Build, routesOf(service)), builtIn: service}
+				all[strings.TrimPrefix(service.RootPath(), "/")] = groupVersion{hash: digest(c.build, routesOf(service)), builtIn: service}
 			}
 		}
 		return all

@@ -121,13 +121,18 @@ func buildCRDs[T any](ctx context.Context, d *documents, described groupVersion,
 	return parts, nil
 }
 
-// immutableAt lets a client cache the document for ever if it asked with hash. Upstream's handler must not see the parameter, as it
-// expects a hash of the content there, which is unknown until the document is built.
+// immutableAt lets a client cache the document for ever if it asked with hash, and redirects one that asked with another. Upstream's
+// handler must not see the parameter, as it expects a hash of the content there, which is unknown until the document is built.
 func immutableAt(hash string, document http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Get("hash") == hash {
+		switch r.URL.Query().Get("hash") {
+		case "":
+		case hash:
 			w.Header().Set("Cache-Control", "public, immutable")
 			w.Header().Set("Expires", time.Now().AddDate(1, 0, 0).UTC().Format(http.TimeFormat))
+		default:
+			http.Redirect(w, r, r.URL.Path+"?hash="+hash, http.StatusMovedPermanently)
+			return
 		}
 		r = r.Clone(r.Context())
 		r.URL.RawQuery = ""

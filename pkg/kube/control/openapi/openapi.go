@@ -21,6 +21,7 @@ import (
 
 	"github.com/emicklei/go-restful/v3"
 	"k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset"
+	"k8s.io/apiserver/pkg/server/mux"
 	"k8s.io/apiserver/pkg/util/responsewriter"
 	"k8s.io/kube-openapi/pkg/common"
 	"k8s.io/kube-openapi/pkg/handler3"
@@ -32,6 +33,8 @@ const (
 
 	// keepFor is how long the documents stay in memory after the last request.
 	keepFor = 2 * time.Minute
+	// buildLimit is how long a build may wait for CRDs.
+	buildLimit = 5 * time.Minute
 )
 
 // Options say what the documents describe.
@@ -52,6 +55,17 @@ type Options struct {
 // authorization, and works until ctx ends. If it cannot read the CRDs or build a document, it answers 503.
 func Handler(ctx context.Context, o Options, aggregator http.Handler) http.Handler {
 	return &server{Options: o, aggregator: aggregator, catalog: newCatalog(ctx, o)}
+}
+
+// InstallEmpty adds empty documents to a server behind the aggregator. The aggregator asks these servers for theirs, and logs a
+// warning whenever it gets none.
+func InstallEmpty(paths *mux.PathRecorderMux) {
+	for _, path := range []string{pathV2, pathV3} {
+		paths.UnlistedHandleFunc(path, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Etag", `"empty"`)
+			http.ServeContent(w, r, ".json", time.Time{}, strings.NewReader("{}"))
+		})
+	}
 }
 
 type server struct {
@@ -90,7 +104,7 @@ func (s *server) find(r *http.Request) (http.Handler, error) {
 		if !found {
 			return s.aggregator, nil
 		}
-		return s.build(func(d *documents) (http.Handler, error) { return d.v3(r.Context(), path, described) })
+		return s.build(r, func(ctx context.Context, d *documents) (http.Handler, error) { return d.v3(ctx, path, described) })
 	}
 	aggregated, err := s.aggregated(r)
 	if err != nil {
@@ -99,19 +113,22 @@ func (s *server) find(r *http.Request) (http.Handler, error) {
 	if r.URL.Path == pathV3 {
 		return index(all, aggregated)
 	}
-	return s.build(func(d *documents) (http.Handler, error) { return d.v2(r.Context(), all, aggregated) })
+	return s.build(r, func(ctx context.Context, d *documents) (http.Handler, error) { return d.v2(ctx, all, aggregated) })
 }
 
-// build calls f with the documents in memory, and keeps them for keepFor after that.
-func (s *server) build(f func(*documents) (http.Handler, error)) (http.Handler, error) {
+// build calls f with the documents in memory, and keeps them for keepFor after that. A build goes on when its client gives up, as
+// kubectl does after 32 s. On a slow machine the client's next try would never succeed otherwise.
+func (s *server) build(r *http.Request, f func(context.Context, *documents) (http.Handler, error)) (http.Handler, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), buildLimit)
+	defer cancel()
 	if s.built == nil {
 		s.built = newDocuments(s.Options)
 		s.forget = time.AfterFunc(keepFor, s.drop)
 	}
 	defer s.forget.Reset(keepFor)
-	return f(s.built)
+	return f(ctx, s.built)
 }
 
 func (s *server) drop() {

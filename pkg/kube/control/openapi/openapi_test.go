@@ -136,6 +136,9 @@ func TestDocumentsFollowCRDs(t *testing.T) {
 				t.Errorf("GET %s: Cache-Control is %q; want %q", url, got, want)
 			}
 		}
+		if got := a.get(before[tills]).Header().Get("Location"); got != after[tills] {
+			t.Errorf("GET %s redirects to %q; want %s", before[tills], got, after[tills])
+		}
 
 		if err := crds.Delete(t.Context(), "tills.shop.example", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
