@@ -30,6 +30,11 @@ func (r *run) shop(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, m.Kill()) }()
+	node, err := m.api.CoreV1().Nodes().Get(ctx, m.Name(), metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	reserve := mebibytes(node.Status.Capacity.Memory().Value() - node.Status.Allocatable.Memory().Value())
 	r.step.Update("install")
 	if err := m.installShop(ctx, r.Built.HelloTag); err != nil {
 		return err
@@ -46,16 +51,14 @@ func (r *run) shop(ctx context.Context) (err error) {
 	}); err != nil {
 		return err
 	}
-	node, err := m.api.CoreV1().Nodes().Get(ctx, m.Name(), metav1.GetOptions{})
-	if err != nil {
-		return err
-	}
-	reserve := mebibytes(node.Status.Capacity.Memory().Value() - node.Status.Allocatable.Memory().Value())
 	const label = "shop with 2 GiB in QEMU: "
 	r.add(label+"kept from pods", "MiB", bench.Budget{}, reserve, math.NaN())
 	r.add(label+"in use without pods, just installed", "MiB", bench.Budget{}, installed, math.NaN())
 	r.add(label+"in use without pods, idle", "MiB", bench.AtMost(math.Round(reserve)), idle, math.NaN())
 	r.notes = append(r.notes, fmt.Sprintf("shop: %s, and %d pods; kept from pods is the Node's capacity less its allocatable", shop.Summary(), shopPods))
+	if _, err := m.owner.run(ctx, "kubectl rollout status --timeout=1m deployment/shop"); err != nil {
+		return fmt.Errorf("the shop does not work any more: %w", err)
+	}
 	return m.noteProcesses(ctx, r, "shop")
 }
 

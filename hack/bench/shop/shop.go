@@ -5,6 +5,7 @@
 package shop
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
@@ -61,7 +62,7 @@ func Summary() string {
 	return fmt.Sprintf("%d CRDs and %d objects of the sizes of cert-manager, Flux and the Prometheus operator", len(kinds), objects)
 }
 
-// Manifests returns two lists in JSON, for kubectl apply: the CRDs, and the objects. They are the same at each call.
+// Manifests returns two streams of JSON objects, for kubectl apply: the CRDs, and the objects. They are the same at each call.
 func Manifests() (crds, objects []byte, err error) {
 	g := generator{rand.New(rand.NewPCG(1, 1))}
 	var definitions, all []any
@@ -77,15 +78,21 @@ func Manifests() (crds, objects []byte, err error) {
 	for i := range records {
 		all = append(all, object("v1", "Secret", fmt.Sprint("release-", i), "data", base64.StdEncoding.EncodeToString([]byte(g.text(recordBytes)))))
 	}
-	if crds, err = list(definitions); err != nil {
+	if crds, err = stream(definitions); err != nil {
 		return nil, nil, err
 	}
-	objects, err = list(all)
+	objects, err = stream(all)
 	return crds, objects, err
 }
 
-func list(items []any) ([]byte, error) {
-	return json.Marshal(map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
+func stream(items []any) ([]byte, error) {
+	var out bytes.Buffer
+	for _, item := range items {
+		if err := json.NewEncoder(&out).Encode(item); err != nil {
+			return nil, err
+		}
+	}
+	return out.Bytes(), nil
 }
 
 // object has text in its field part.field0.

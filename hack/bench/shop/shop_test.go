@@ -1,6 +1,7 @@
 package shop
 
 import (
+	"bytes"
 	"encoding/json"
 	"testing"
 
@@ -17,15 +18,16 @@ func count(s apiextensionsv1.JSONSchemaProps) int {
 
 func TestSizes(t *testing.T) {
 	crds, _, err := Manifests()
-	var list apiextensionsv1.CustomResourceDefinitionList
-	if err == nil {
-		err = json.Unmarshal(crds, &list)
+	if err != nil {
+		t.Fatal(err)
 	}
-	if err != nil || len(list.Items) != len(kinds) {
-		t.Fatalf("Manifests() has %d CRDs, error %v; want %d", len(list.Items), err, len(kinds))
-	}
-	for i, k := range kinds {
-		if got := count(*list.Items[i].Spec.Versions[0].Schema.OpenAPIV3Schema); got != k.schemas {
+	decoder := json.NewDecoder(bytes.NewReader(crds))
+	for _, k := range kinds {
+		var crd apiextensionsv1.CustomResourceDefinition
+		if err := decoder.Decode(&crd); err != nil {
+			t.Fatalf("%s: %v", k.name, err)
+		}
+		if got := count(*crd.Spec.Versions[0].Schema.OpenAPIV3Schema); got != k.schemas {
 			t.Errorf("%s has %d schemas; want %d", k.name, got, k.schemas)
 		}
 	}
