@@ -85,6 +85,8 @@ oom_score = 0
   restrict_oom_score_adj = %t
   enable_unprivileged_ports = true
   enable_unprivileged_icmp = true
+  # As often as the kubelet. The default of 1s wakes up each pod's shim for it.
+  stats_collect_period = '10s'
 
 [plugins.'io.containerd.cri.v1.runtime'.cni]
   # Charts of other pod networks install their programs in the second one.
