@@ -10,12 +10,13 @@ func RoleOf(path string, configured Role) Role {
 	return configured
 }
 
-// ReservedMemory returns how much of a machine's memory pods cannot have, in bytes. An idle server uses 400 MiB for itself and the
-// kernel, an agent 130 MiB. Larger machines run more pods, which Cairn's processes need memory for.
+// ReservedMemory returns how much of a machine's memory pods cannot have, in bytes. With the kernel, an idle agent uses 130 MiB and an
+// idle server 315 MiB. A server with 30 large CRDs and 20 pods uses 710 MiB ("./build.sh bench cluster shop"), and needs a machine of
+// 2 GiB. Larger machines run more pods, which Cairn's processes need memory for.
 func (r Role) ReservedMemory(total int64) int64 {
-	idle := int64(150 << 20)
+	base := int64(150 << 20)
 	if r == Server {
-		idle = 400 << 20
+		base = 200<<20 + min(total*3/16, 384<<20)
 	}
-	return min(idle+min(total/16, 1<<30), total/2)
+	return min(base+min(total/16, 1<<30), total/2)
 }

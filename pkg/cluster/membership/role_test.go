@@ -13,7 +13,7 @@ func TestReservedMemory(t *testing.T) {
 		role        Role
 		total, want int64 // MiB
 	}{
-		{Server, 1024, 464}, {Server, 8192, 912}, {Server, 65536, 1424}, {Server, 512, 256},
+		{Server, 1024, 456}, {Server, 2048, 712}, {Server, 8192, 1096}, {Server, 65536, 1608}, {Server, 512, 256},
 		{Agent, 512, 182}, {Agent, 1024, 214}, {Agent, 8192, 662}, {Agent, 256, 128},
 	} {
 		if got := tt.role.ReservedMemory(tt.total<<20) >> 20; got != tt.want {

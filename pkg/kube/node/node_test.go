@@ -75,7 +75,7 @@ func TestLimits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := map[string]string{"memory": "486539264", "pid": "1900", "ephemeral-storage": "536870912"}
+	want := map[string]string{"memory": "478150656", "pid": "1900", "ephemeral-storage": "536870912"}
 	if d := cmp.Diff(want, s.SystemReserved); d != "" {
 		t.Errorf("reserved for the system (-want +got):\n%s", d)
 	}
