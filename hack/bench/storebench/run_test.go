@@ -58,8 +58,8 @@ func TestRun(t *testing.T) {
 			t.Errorf("no figure %q", want)
 		}
 	}
-	if !strings.HasPrefix(report.Peer, "etcd 3.6.") {
-		t.Errorf("the peer is %q; want etcd 3.6", report.Peer)
+	if !strings.HasPrefix(report.Peer, "etcd 3.7.") {
+		t.Errorf("the peer is %q; want etcd 3.7", report.Peer)
 	}
 	for _, note := range report.Notes {
 		t.Log(note)
