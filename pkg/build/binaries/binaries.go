@@ -173,9 +173,15 @@ var quickCompiler = []string{"GOGC=400", "GOMEMLIMIT=2GiB"}
 
 // goCommand runs the go command in repo. Its error holds what go wrote.
 func goCommand(ctx context.Context, repo string, env []string, args ...string) error {
+	_, err := goOutput(ctx, repo, env, args...)
+	return err
+}
+
+// goOutput is goCommand, and returns the standard output.
+func goOutput(ctx context.Context, repo string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = repo
 	cmd.Env = slices.Concat(quickCompiler, os.Environ(), []string{"GOFLAGS=", "GOOS=linux"}, env)
-	_, err := child.Output(cmd)
-	return cmp.Or(ctx.Err(), err)
+	out, err := child.Output(cmd)
+	return out, cmp.Or(ctx.Err(), err)
 }

@@ -5,12 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-
-	"github.com/cairn-os/cairn/pkg/build/child"
 )
 
 const (
@@ -23,9 +20,7 @@ var packageMain = regexp.MustCompile(`(?m)^package main$`)
 // addCrictl makes crictl a part of cairn-tools, with which it shares most of its code. As a file of its own it adds 10 MB to the
 // compressed image. Go cannot import a command, so the go command gets its files under another package name. Nothing else in them changes.
 func (t *tree) addCrictl(ctx context.Context, env []string) error {
-	list := exec.CommandContext(ctx, "go", slices.Concat([]string{"list", "-json=Dir,GoFiles", "-tags", Tags}, t.flags, []string{crictlUpstream})...)
-	list.Dir, list.Env = t.repo, slices.Concat(os.Environ(), []string{"GOFLAGS=", "GOOS=linux"}, env)
-	out, err := child.Output(list)
+	out, err := goOutput(ctx, t.repo, env, slices.Concat([]string{"list", "-json=Dir,GoFiles", "-tags", Tags}, t.flags, []string{crictlUpstream})...)
 	if err != nil {
 		return err
 	}

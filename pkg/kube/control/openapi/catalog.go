@@ -16,6 +16,8 @@ import (
 	informers "k8s.io/apiextensions-apiserver/pkg/client/informers/externalversions/apiextensions/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/cache"
+
+	"github.com/cairn-os/cairn/pkg/kube/changes"
 )
 
 // groupVersion is what one document of version 3 describes.
@@ -67,12 +69,9 @@ func (c *catalog) list(ctx context.Context) (map[string]groupVersion, error) {
 	if !cache.WaitForCacheSync(ctx.Done(), c.crds.HasSynced) {
 		return nil, errors.New("the CRDs are not known yet")
 	}
-	var crds []*apiextensionsv1.CustomResourceDefinition
-	for _, object := range c.crds.GetStore().List() {
-		if crd := object.(*apiextensionsv1.CustomResourceDefinition); apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) {
-			crds = append(crds, crd)
-		}
-	}
+	crds := slices.DeleteFunc(changes.List[apiextensionsv1.CustomResourceDefinition](c.crds), func(crd *apiextensionsv1.CustomResourceDefinition) bool {
+		return !apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
+	})
 	slices.SortFunc(crds, func(a, b *apiextensionsv1.CustomResourceDefinition) int { return strings.Compare(a.Name, b.Name) })
 	all := map[string]groupVersion{}
 	for _, crd := range crds {

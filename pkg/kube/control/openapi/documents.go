@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/emicklei/go-restful/v3"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
-	"k8s.io/apiextensions-apiserver/pkg/client/clientset/clientset"
 	crdbuilder "k8s.io/apiextensions-apiserver/pkg/controller/openapi/builder"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -31,11 +29,8 @@ import (
 // documents builds documents, and keeps them until they are out of date. It is not safe for concurrent use, but the handlers that it
 // returns are.
 type documents struct {
-	// The settings are copies, because upstream's builders store references to their results in them.
-	configV2 common.Config
-	configV3 common.OpenAPIV3Config
-	client   clientset.Interface
-	log      *slog.Logger
+	Options
+	configV3 common.OpenAPIV3Config // a copy, because upstream's builders store references to their results in it
 
 	built map[string]document // by the path of a group version, or pathV2
 }
@@ -46,7 +41,7 @@ type document struct {
 }
 
 func newDocuments(o Options) *documents {
-	return &documents{configV2: *o.V2, configV3: *o.V3, client: o.Client, log: o.Log, built: map[string]document{}}
+	return &documents{Options: o, configV3: *o.V3, built: map[string]document{}}
 }
 
 // get returns the document at path. It calls install, which builds it and registers its handler, unless it has one with that hash.
@@ -104,7 +99,7 @@ func buildCRDs[T any](ctx context.Context, d *documents, described groupVersion,
 	build func(*apiextensionsv1.CustomResourceDefinition, string, crdbuilder.Options) (T, error), o crdbuilder.Options,
 ) (parts []T, err error) {
 	for _, name := range described.crds {
-		crd, err := d.client.ApiextensionsV1().CustomResourceDefinitions().Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
+		crd, err := d.Client.ApiextensionsV1().CustomResourceDefinitions().Get(ctx, name, metav1.GetOptions{ResourceVersion: "0"})
 		if apierrors.IsNotFound(err) {
 			continue // the catalog's hash changes in a moment
 		}
@@ -113,7 +108,7 @@ func buildCRDs[T any](ctx context.Context, d *documents, described groupVersion,
 		}
 		part, err := build(crd, described.version, o)
 		if err != nil {
-			d.log.Warn("CRD left out of OpenAPI", "crd", name, "error", err)
+			d.Log.Warn("CRD left out of OpenAPI", "crd", name, "error", err)
 			continue
 		}
 		parts = append(parts, part)
@@ -181,7 +176,7 @@ func (d *documents) ownV2(ctx context.Context, all []groupVersion) (*spec.Swagge
 		}
 		custom = append(custom, parts...)
 	}
-	config := d.configV2
+	config := *d.V2 // a copy, as configV3 is
 	builtIn, err := builder.BuildOpenAPISpecFromRoutes(restfuladapter.AdaptWebServices(services), &config)
 	if err != nil {
 		return nil, fmt.Errorf("built-in resources: %w", err)
