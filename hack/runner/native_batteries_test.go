@@ -65,7 +65,7 @@ func TestNativeBatteries(t *testing.T) {
 	must(t, hostShell(fmt.Sprintf("nsenter -t %d -n sh -ec 'ip address add 10.88.0.83/24 dev eth0 preferred_lft 0; "+
 		"ip address add fd00:88::83/64 dev eth0 nodad preferred_lft 0'", s.server.PID())))
 	serves(t, "10.88.0.83:8080", "[fd00:88::83]:8080")
-	shows(t, s.agent, "wget -qO- -T3 127.0.0.1:8080", helloText)
+	shows(t, s.agent, "wget -qO- -T3 127.0.0.1:8080", HelloText)
 	t.Logf("the shop serves %.1f s after its manifest came", time.Since(begin).Seconds())
 	does(t, s.server, inPod("deploy/shop", "echo 12 rolls > /data/sold"))
 	t.Run("ingress", func(t *testing.T) { s.testIngress(t, begin) })
@@ -211,7 +211,7 @@ func (s *batteryShop) testIngress(t *testing.T, begin time.Time) {
 
 func (s *batteryShop) testNames(t *testing.T) {
 	resolves := func(name, want string) { t.Helper(); shows(t, s.server, inPod("deploy/shop", "nslookup "+name), want) }
-	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), helloText)
+	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), HelloText)
 	resolves("kubernetes.default.svc.cluster.local fd43::a", `10\.43\.0\.1\b`)
 	resolves("hub.", `10\.88\.0\.81`)
 	does(t, s.server, "kubectl apply -f -", `apiVersion: v1
@@ -322,7 +322,7 @@ func (s *batteryShop) testSwitching(t *testing.T) {
 	}
 	s.restartServer(t, "")
 	serves(t, "10.88.0.81:8080")
-	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), helloText)
+	shows(t, s.server, inPod("deploy/shop", "wget -qO- shop:8080"), HelloText)
 	shows(t, s.server, "kubectl get ingressclasses,storageclasses", `(?s)traefik.*local-path \(default\)`)
 }
 

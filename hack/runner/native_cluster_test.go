@@ -76,15 +76,15 @@ func testPodNetwork(t *testing.T, f *fleet, c *Cluster) {
 	from := pods["till-1"]
 	for node, to := range pods {
 		line := fmt.Sprintf(fetch, to.Status.PodIP+":8080")
-		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+line); !strings.Contains(out, helloText) {
+		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+line); !strings.Contains(out, HelloText) {
 			t.Errorf("the pod on till-1 gets from the pod on %s: %q", node, out)
 		}
-		if out := f.run(ctx, t, "shop-2", "wget -qO- -T 5 http://"+to.Status.PodIP+":8080/"); !strings.Contains(out, helloText) {
+		if out := f.run(ctx, t, "shop-2", "wget -qO- -T 5 http://"+to.Status.PodIP+":8080/"); !strings.Contains(out, HelloText) {
 			t.Errorf("node shop-2 gets from the pod on %s: %q", node, out)
 		}
 	}
 	for range 5 {
-		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+fmt.Sprintf(fetch, service.Spec.ClusterIP)); !strings.Contains(out, helloText) {
+		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+fmt.Sprintf(fetch, service.Spec.ClusterIP)); !strings.Contains(out, HelloText) {
 			t.Errorf("the pod on till-1 gets from the Service: %q", out)
 		}
 	}

@@ -161,11 +161,11 @@ func askAround(ctx context.Context, t *testing.T, f *fleet, pods map[string]*cor
 	for node, pod := range pods {
 		for _, target := range targets {
 			fetch := "wget -qO- -T 5 http://" + target + "/"
-			if out, err := f.machine(node).Run(ctx, fetch); err != nil || !strings.Contains(out, helloText) {
+			if out, err := f.machine(node).Run(ctx, fetch); err != nil || !strings.Contains(out, HelloText) {
 				t.Errorf("node %s gets from %s: %q, %v", node, target, out, err)
 			}
 			out, err := f.machine("hub-1").Run(ctx, "kubectl exec "+pod.Name+" -- /bin/busybox "+fetch)
-			if err != nil || !strings.Contains(out, helloText) {
+			if err != nil || !strings.Contains(out, HelloText) {
 				t.Errorf("the pod on %s gets from %s: %q, %v", node, target, out, err)
 			}
 			asked += 2

@@ -51,7 +51,7 @@ func TestNativeOddNetwork(t *testing.T) {
 	t.Run("blocked pod network", s.testBlocked)
 	t.Run("no gateway", func(t *testing.T) {
 		does(t, s.hub, "ip route delete default")
-		shows(t, s.hub, "wget -qO- -T3 $(kubectl get service web -o jsonpath={.spec.clusterIP}):8080", helloText)
+		shows(t, s.hub, "wget -qO- -T3 $(kubectl get service web -o jsonpath={.spec.clusterIP}):8080", HelloText)
 	})
 	t.Run("names without the router", s.testNames)
 	t.Run("agent without its server", s.testAlone)
@@ -84,10 +84,10 @@ func (s *oddShop) testAddresses(t *testing.T) {
 	s.tills.serves(t, "192.168.50.1:8080", "192.168.50.1:32000")
 	for _, m := range []*Native{s.hub, s.machine("till")} { // the second one has no pod of the Service
 		for _, address := range []string{"127.0.0.1:8080", "localhost:32000", "$(hostname):8080"} {
-			shows(t, m, "wget -qO- -T3 "+address, helloText)
+			shows(t, m, "wget -qO- -T3 "+address, HelloText)
 		}
 	}
-	shows(t, s.hub, inPod("deploy/web", "wget -qO- -T3 192.168.50.1:8080"), helloText)
+	shows(t, s.hub, inPod("deploy/web", "wget -qO- -T3 192.168.50.1:8080"), HelloText)
 
 	does(t, s.hub, `kubectl patch service web -p '{"spec": {"externalTrafficPolicy": "Local"}}'`)
 	must(t, poll(within(t, time.Minute), "the pod sees the till's address", func(ctx context.Context) (bool, error) {

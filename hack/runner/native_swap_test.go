@@ -59,7 +59,7 @@ func TestNativeSwap(t *testing.T) {
 	t.Run("DNS and pod network", func(t *testing.T) {
 		shows(t, s.server, exposeDNS+"--name kube-dns --cluster-ip 10.43.0.10", "exposed")
 		shows(t, s.agent, "ip address | grep -c 10.43.0.10", "^0$")
-		shows(t, s.server, inPod("client", "timeout 10 wget -qO- web:8080"), helloText)
+		shows(t, s.server, inPod("client", "timeout 10 wget -qO- web:8080"), HelloText)
 	})
 	t.Run("MetalLB", func(t *testing.T) {
 		s.install(t, sourceFile(t, w, metalLB, "config/manifests/metallb-native.yaml"), "testdata/swap/pool.yaml")

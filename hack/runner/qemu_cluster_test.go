@@ -150,7 +150,7 @@ func (f *wiredVMs) kubectl(ctx context.Context, args ...string) (string, error) 
 func (f *wiredVMs) fetch(ctx context.Context, pod *corev1.Pod, address string) error {
 	return poll(ctx, fmt.Sprintf("the pod on %s gets the page of %s", pod.Spec.NodeName, address), func(ctx context.Context) (bool, error) {
 		out, err := f.kubectl(ctx, "exec", pod.Name, "--", "/bin/busybox", "wget", "-qO-", "-T", "10", "http://"+address+"/")
-		if err == nil && !strings.Contains(out, helloText) {
+		if err == nil && !strings.Contains(out, HelloText) {
 			err = fmt.Errorf("it gets %q", out)
 		}
 		return err == nil, err
@@ -214,7 +214,7 @@ func (f *wiredVMs) testWireguard(t *testing.T) {
 		t.Logf("the pod on %s has the page of %s after %s", way.from.Spec.NodeName, way.to, f.took(begin))
 	}
 	out, err := f.server.Run(ctx, "wget -qO- -T 10 http://"+there.Status.PodIP+":8080/")
-	if err != nil || !strings.Contains(out, helloText) {
+	if err != nil || !strings.Contains(out, HelloText) {
 		t.Errorf("the node %s gets from the pod on %s: %q, %v", f.server.Name(), there.Spec.NodeName, out, err)
 	}
 	for name, is := range f.carried(ctx, t) {
@@ -236,7 +236,7 @@ func (f *wiredVMs) testUnreadable(ctx context.Context, t *testing.T) {
 		t.Errorf("on the wire were %+v; want WireGuard's packets, and neither the page's text nor packets of pods", seen)
 	}
 	// What is not encrypted would have been seen: the same text as the path of a request, which the API refuses.
-	_, err := f.agent.Run(ctx, "wget -qO- -T 10 'http://10.89.0.11:6443/"+helloText+"'; true")
+	_, err := f.agent.Run(ctx, "wget -qO- -T 10 'http://10.89.0.11:6443/"+HelloText+"'; true")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -414,7 +414,7 @@ func (w *wiretap) see(frame []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.counts.all++
-	if bytes.Contains(frame, []byte(helloText)) {
+	if bytes.Contains(frame, []byte(HelloText)) {
 		w.counts.readable++
 	}
 	const ethernet, ipv4, udp, port = 14, 0x0800, 17, 51820
@@ -446,8 +446,8 @@ func TestWiretap(t *testing.T) {
 	tap := &wiretap{pods: netip.MustParsePrefix("10.42.0.0/16")}
 	for _, b := range [][]byte{
 		nil, make([]byte, 60), frame("10.89.0.1", "10.89.0.2", 53, "x"), frame("10.89.0.1", "10.89.0.2", 51820, "x"),
-		frame("10.42.0.2", "10.42.1.2", 8080, helloText), frame("10.89.0.1", "10.42.1.2", 8080, ""),
-		frame("10.89.0.1", "10.89.0.2", 8472, "x"+string(frame("10.42.0.2", "10.42.1.2", 8080, helloText))),
+		frame("10.42.0.2", "10.42.1.2", 8080, HelloText), frame("10.89.0.1", "10.42.1.2", 8080, ""),
+		frame("10.89.0.1", "10.89.0.2", 8472, "x"+string(frame("10.42.0.2", "10.42.1.2", 8080, HelloText))),
 	} {
 		tap.see(b)
 	}

@@ -24,7 +24,7 @@ func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 		fmt.Sprintf(policy, "prisoner", "policyTypes: [Egress]"))
 	must(t, s.cluster.createPod(within(t, bootLimit), "friend", s.image))
 	shows(t, s, queued, `^\d+$`)
-	shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), helloText)
+	shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), HelloText)
 
 	// Without CONFIG_NETFILTER_NETLINK_GLUE_CT every packet would be queued, not only the first ones.
 	before, _ := strconv.Atoi(does(t, s, queued))
@@ -41,7 +41,7 @@ func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 		from := s.Console().Len()
 		does(t, s, "cairnctl restart node")
 		s.says(t, "node ready", from, bootLimit)
-		shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), helloText)
+		shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), HelloText)
 	}
 	for _, pod := range []string{"stranger", "prisoner"} {
 		if got := shows(t, s, fmt.Sprintf(log, pod), `(blocked|open)$`); got != "blocked" {

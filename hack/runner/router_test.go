@@ -114,7 +114,7 @@ func (d device) serves(t *testing.T, addresses ...string) {
 	for _, address := range addresses {
 		must(t, poll(within(t, 3*time.Minute), address+" serves", func(ctx context.Context) (bool, error) {
 			text, err := d.fetch(ctx, "http://"+address)
-			return strings.Contains(text, helloText), err
+			return strings.Contains(text, HelloText), err
 		}))
 	}
 }

@@ -26,7 +26,8 @@ const (
 	helloName = "hello"
 	// HelloPort is the node port of the demonstration's Service.
 	HelloPort = 30080
-	helloText = "Hello from Cairn"
+	// HelloText is a part of the demonstration's page.
+	HelloText = "Hello from Cairn"
 )
 
 // Cluster is a client of a machine's Kubernetes.
@@ -199,7 +200,7 @@ func FetchPage(ctx context.Context, url string) error {
 		if err != nil {
 			return false, err
 		}
-		if res.StatusCode != http.StatusOK || !strings.Contains(string(body), helloText) {
+		if res.StatusCode != http.StatusOK || !strings.Contains(string(body), HelloText) {
 			return false, fmt.Errorf("answered %s: %.200q", res.Status, body)
 		}
 		return true, nil

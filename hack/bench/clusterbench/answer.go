@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/cairn-os/cairn/hack/bench"
+	"github.com/cairn-os/cairn/hack/runner"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -24,16 +26,12 @@ import (
 const (
 	podPort      = 8080
 	balancerPort = 80
-	nodePort     = 30080
+	nodePort     = runner.HelloPort
 )
 
 // answers measures what a shop sees of a power cut: from power-on of all servers to the first answer of an application.
 func (r *run) answers(ctx context.Context, servers int, first byte) (err error) {
-	roles := make([]role, servers)
-	for i := range roles {
-		roles[i] = server
-	}
-	both, err := r.both(ctx, fmt.Sprint("cut", servers), first, roles...)
+	both, err := r.both(ctx, fmt.Sprint("cut", servers), first, slices.Repeat([]role{server}, servers)...)
 	defer endAll(both, &err)
 	if err != nil {
 		return err
@@ -90,10 +88,8 @@ func (c *cluster) installApplication(ctx context.Context, image string) error {
 // measureAnswer starts all machines, waits for the application, and cuts the power again.
 func (c *cluster) measureAnswer(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
-	for _, m := range c.machines {
-		if err := m.start(ctx); err != nil {
-			return 0, err
-		}
+	if err := c.start(ctx); err != nil {
+		return 0, err
 	}
 	if err := c.machines[0].awaitAnswer(ctx); err != nil {
 		return 0, err
@@ -103,11 +99,7 @@ func (c *cluster) measureAnswer(ctx context.Context) (time.Duration, error) {
 
 // cutPower lets the start end, and cuts the power of all machines.
 func (c *cluster) cutPower(ctx context.Context) error {
-	errs := []error{retry.Pause(ctx, 5*time.Second)}
-	for _, m := range c.machines {
-		errs = append(errs, m.kill())
-	}
-	return errors.Join(errs...)
+	return errors.Join(retry.Pause(ctx, 5*time.Second), c.kill())
 }
 
 // awaitAnswer asks m for the application's page until it gets it.
@@ -125,6 +117,6 @@ func (m *machine) awaitAnswer(ctx context.Context) error {
 		}
 		defer answer.Body.Close()
 		page, err := io.ReadAll(answer.Body)
-		return strings.Contains(string(page), "Hello from Cairn"), err
+		return strings.Contains(string(page), runner.HelloText), err
 	})
 }

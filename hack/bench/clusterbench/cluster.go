@@ -51,15 +51,32 @@ func (c *cluster) of(r role) (all []*machine) {
 	return all
 }
 
+// start powers all machines on.
+func (c *cluster) start(ctx context.Context) error {
+	for _, m := range c.machines {
+		if err := m.start(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// kill cuts the power of all machines.
+func (c *cluster) kill() error {
+	var errs []error
+	for _, m := range c.machines {
+		errs = append(errs, m.kill())
+	}
+	return errors.Join(errs...)
+}
+
 // form starts all machines at once and waits until their nodes are Ready.
 func (c *cluster) form(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
 	begin, errs := time.Now(), make(chan error, len(c.machines))
-	for _, m := range c.machines {
-		if err := m.start(ctx); err != nil {
-			return err
-		}
+	if err := c.start(ctx); err != nil {
+		return err
 	}
 	for _, m := range c.machines {
 		go func() {
@@ -91,13 +108,7 @@ func (c *cluster) access(ctx context.Context, m *machine) error {
 }
 
 // end cuts the power of all and takes their disks away.
-func (c *cluster) end() error {
-	var errs []error
-	for _, m := range c.machines {
-		errs = append(errs, m.kill())
-	}
-	return errors.Join(append(errs, os.RemoveAll(c.dir))...)
-}
+func (c *cluster) end() error { return errors.Join(c.kill(), os.RemoveAll(c.dir)) }
 
 // accounts reads what all machines use.
 func (c *cluster) accounts() (map[*machine]account, error) {

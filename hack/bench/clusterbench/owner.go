@@ -34,16 +34,17 @@ func newOwner(tree, dir string, config *rest.Config) (owner, error) {
 	return owner{tree, dir}, clientcmd.WriteToFile(file, filepath.Join(dir, "kubeconfig"))
 }
 
-// run runs a command line without quotes, such as "kubectl get pods", in the owner's home. It returns what the command printed.
-func (o owner) run(ctx context.Context, line string) (string, error) {
-	words := strings.Fields(line)
-	cmd := exec.CommandContext(ctx, filepath.Join(o.tree, "usr/bin", words[0]), words[1:]...)
-	cmd.Dir, cmd.Env = o.dir, []string{"HOME=" + o.dir, "KUBECONFIG=" + filepath.Join(o.dir, "kubeconfig")}
-	out, err := child.Output(cmd)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", line, err)
+// run runs command lines without quotes, such as "kubectl get pods", in the owner's home, until one fails.
+func (o owner) run(ctx context.Context, lines ...string) error {
+	for _, line := range lines {
+		words := strings.Fields(line)
+		cmd := exec.CommandContext(ctx, filepath.Join(o.tree, "usr/bin", words[0]), words[1:]...)
+		cmd.Dir, cmd.Env = o.dir, []string{"HOME=" + o.dir, "KUBECONFIG=" + filepath.Join(o.dir, "kubeconfig")}
+		if _, err := child.Output(cmd); err != nil {
+			return fmt.Errorf("%s: %w", line, err)
+		}
 	}
-	return out, nil
+	return nil
 }
 
 // write puts files into the owner's home.
@@ -70,13 +71,8 @@ func (o owner) useOnce(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	for _, line := range []string{
+	return o.run(ctx,
 		"kubectl apply --filename=prices.yaml", "kubectl explain deployment.spec", "helm install till ./chart",
 		"kubectl get --raw=/openapi/v2", // as Helm 3 and Argo CD do
-	} {
-		if _, err := o.run(ctx, line); err != nil {
-			return err
-		}
-	}
-	return nil
+	)
 }

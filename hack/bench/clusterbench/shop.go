@@ -56,7 +56,7 @@ func (r *run) shop(ctx context.Context) (err error) {
 	r.add(label+"in use without pods, just installed", "MiB", bench.Budget{}, installed, math.NaN())
 	r.add(label+"in use without pods, idle", "MiB", bench.AtMost(math.Round(reserve)), idle, math.NaN())
 	r.notes = append(r.notes, fmt.Sprintf("shop: %s, and %d pods; kept from pods is the Node's capacity less its allocatable", shop.Summary(), shopPods))
-	if _, err := m.owner.run(ctx, "kubectl rollout status --timeout=1m deployment/shop"); err != nil {
+	if err := m.owner.run(ctx, "kubectl rollout status --timeout=1m deployment/shop"); err != nil {
 		return fmt.Errorf("the shop does not work any more: %w", err)
 	}
 	return m.noteProcesses(ctx, r, "shop")
@@ -75,16 +75,14 @@ func (m *vm) installShop(ctx context.Context, image string) error {
 	}); err != nil {
 		return err
 	}
-	for _, line := range []string{
+	if err := m.owner.run(ctx,
 		"kubectl apply --server-side --filename=crds.json",
 		"kubectl wait --for=condition=Established --timeout=10m --filename=crds.json",
 		"kubectl apply --server-side --filename=objects.json",
 		"kubectl apply --filename=pods.yaml",
 		"kubectl rollout status deployment/shop",
-	} {
-		if _, err := m.owner.run(ctx, line); err != nil {
-			return err
-		}
+	); err != nil {
+		return err
 	}
 	return m.owner.useOnce(ctx)
 }
