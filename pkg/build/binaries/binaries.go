@@ -63,11 +63,7 @@ var goPrograms = []program{
 	{"usr/bin/cairn-kube", "./pkg/cmd/cairn-kube"},
 	{"usr/bin/cairn-tools", "./pkg/cmd/cairn-tools"},
 	{"usr/bin/containerd-shim-runc-v2", "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2"},
-	{"usr/libexec/cni/bridge", "github.com/containernetworking/plugins/plugins/main/bridge"},
-	{"usr/libexec/cni/host-local", "github.com/containernetworking/plugins/plugins/ipam/host-local"},
-	{"usr/libexec/cni/portmap", "github.com/containernetworking/plugins/plugins/meta/portmap"},
-	{"usr/libexec/cni/bandwidth", "github.com/containernetworking/plugins/plugins/meta/bandwidth"},
-	{"usr/libexec/cni/tuning", "github.com/containernetworking/plugins/plugins/meta/tuning"},
+	{"usr/libexec/cni/cairn-cni", "./pkg/cmd/cairn-cni"},
 }
 
 // cPrograms link C libraries, all of them statically.
@@ -82,6 +78,12 @@ var Links = map[string]string{
 	"usr/bin/helm":    "cairn-tools",
 	"usr/bin/crictl":  "cairn-tools",
 	"usr/bin/ctr":     "cairn-tools",
+
+	"usr/libexec/cni/bridge":     "cairn-cni",
+	"usr/libexec/cni/host-local": "cairn-cni",
+	"usr/libexec/cni/portmap":    "cairn-cni",
+	"usr/libexec/cni/bandwidth":  "cairn-cni",
+	"usr/libexec/cni/tuning":     "cairn-cni",
 }
 
 // Set is what Build made.

@@ -17,13 +17,14 @@ import (
 )
 
 func TestLinkerFlags(t *testing.T) {
-	flags := linkerFlags("1.2.3", map[string]string{kubernetesModule: "v1.36.4", containerdModule: "v2.3.7"})
+	flags := linkerFlags("1.2.3", map[string]string{kubernetesModule: "v1.36.4", containerdModule: "v2.3.7", crictlModule: "v1.36.0"})
 	for _, want := range []string{
 		"-X=github.com/cairn-os/cairn/pkg/upgrade/release.Version=1.2.3",
 		"-X=k8s.io/component-base/version.gitVersion=v1.36.4",
 		"-X=k8s.io/component-base/version.gitMajor=1",
 		"-X=k8s.io/client-go/pkg/version.gitMinor=36",
 		"-X=github.com/containerd/containerd/v2/version.Version=v2.3.7",
+		"-X=sigs.k8s.io/cri-tools/pkg/version.Version=v1.36.0",
 	} {
 		if !slices.Contains(flags, want) {
 			t.Errorf("no %s in %q", want, flags)
@@ -74,6 +75,33 @@ func TestChangedFile(t *testing.T) {
 		err = goCommand(t.Context(), o.Repo, nil, append(args, "./pkg/upgrade/release")...)
 		if failed := err != nil && strings.Contains(err.Error(), "no number"); failed != (text != "") {
 			t.Errorf("with %q: %v", text, err)
+		}
+	}
+}
+
+// TestCNIPlugins calls cairn-cni by each of its links: the plugin of that name must answer.
+func TestCNIPlugins(t *testing.T) {
+	c, err := cache.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := Options{Repo: "../../..", Cache: c}.withDefaults()
+	from, err := o.tree(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "cairn-cni")
+	args := slices.Concat([]string{"build", "-trimpath", "-buildvcs=false", "-tags", Tags, "-o", file}, from.flags, []string{"./pkg/cmd/cairn-cni"})
+	if err := goCommand(t.Context(), o.Repo, []string{"CGO_ENABLED=0"}, args...); err != nil {
+		t.Fatal(err)
+	}
+	for link, target := range Links {
+		if target != "cairn-cni" {
+			continue
+		}
+		out, err := (&exec.Cmd{Path: file, Args: []string{"/" + link}}).CombinedOutput()
+		if want := "CNI " + filepath.Base(link) + " plugin"; err != nil || !strings.HasPrefix(string(out), want) {
+			t.Errorf("%s: %v, %q; want %q", link, err, out, want)
 		}
 	}
 }

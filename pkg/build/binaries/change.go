@@ -29,7 +29,7 @@ type tree struct {
 	overlay map[string]string // from a path in repo to the file that the go command reads in its place
 }
 
-// tree returns the source tree with crictl, and with the change that o asks for.
+// tree returns the source tree with the upstream commands, and with the change that o asks for.
 func (o Options) tree(ctx context.Context) (tree, error) {
 	repo, err := filepath.Abs(o.Repo)
 	if err != nil {
@@ -42,8 +42,10 @@ func (o Options) tree(ctx context.Context) (tree, error) {
 	if err := errors.Join(t.changeFile(o.Change), t.changeKubernetes(o.Change.Kubernetes)); err != nil {
 		return tree{}, err
 	}
-	if err := t.addCrictl(ctx, o.Target.GoEnv()); err != nil {
-		return tree{}, fmt.Errorf("add crictl: %w", err)
+	for _, c := range commands {
+		if err := t.addCommand(ctx, o.Target.GoEnv(), c); err != nil {
+			return tree{}, fmt.Errorf("add %s to %s: %w", c.pkg, c.program, err)
+		}
 	}
 	return t, t.writeOverlay()
 }

@@ -14,6 +14,7 @@ import (
 const (
 	kubernetesModule = "k8s.io/kubernetes"
 	containerdModule = "github.com/containerd/containerd/v2"
+	crictlModule     = "sigs.k8s.io/cri-tools"
 )
 
 // moduleVersions reads the versions of the required modules from a go.mod.
@@ -32,7 +33,7 @@ func moduleVersions(ctx context.Context, file string) (map[string]string, error)
 	for _, r := range mod.Require {
 		versions[r.Path] = r.Version
 	}
-	for _, need := range []string{kubernetesModule, containerdModule} {
+	for _, need := range []string{kubernetesModule, containerdModule, crictlModule} {
 		if versions[need] == "" {
 			return nil, fmt.Errorf("go.mod does not require %s", need)
 		}
@@ -44,7 +45,8 @@ func moduleVersions(ctx context.Context, file string) (map[string]string, error)
 // make each build differ, so Kubernetes keeps its default, the epoch.
 func linkerFlags(version string, modules map[string]string) []string {
 	flags := []string{"-s", "-w", "-X=github.com/cairn-os/cairn/pkg/upgrade/release.Version=" + version,
-		"-X=" + containerdModule + "/version.Version=" + modules[containerdModule]}
+		"-X=" + containerdModule + "/version.Version=" + modules[containerdModule],
+		"-X=" + crictlModule + "/pkg/version.Version=" + modules[crictlModule]}
 	return append(flags, KubernetesFlags(modules[kubernetesModule])...)
 }
 

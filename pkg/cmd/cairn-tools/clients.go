@@ -15,7 +15,6 @@ import (
 	"k8s.io/kubectl/pkg/cmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	"github.com/cairn-os/cairn/pkg/cmd/cairn-tools/crictl"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 )
 
@@ -63,11 +62,15 @@ func ctr(args []string) error {
 	return ctrapp.New().Run(context.Background(), args)
 }
 
-// runCrictl runs upstream's crictl, which reads /etc/crictl.yaml.
-func runCrictl() error {
-	if crictl.Main == nil {
+// upstream holds the main functions of commands that Go cannot import. The build fills it; see pkg/build/binaries/commands.go.
+var upstream = map[string]func(){}
+
+// crictl runs upstream's crictl, which reads /etc/crictl.yaml and ends the process if it fails.
+func crictl() error {
+	run, ok := upstream["crictl"]
+	if !ok {
 		return errors.New("this file was built without crictl; build it with ./build.sh")
 	}
-	crictl.Main()
+	run()
 	return nil
 }

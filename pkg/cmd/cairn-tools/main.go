@@ -22,7 +22,7 @@ func main() {
 	case "ctr":
 		err = ctr(args)
 	case "crictl":
-		err = runCrictl()
+		err = crictl()
 	default:
 		fmt.Fprintln(os.Stderr, "cairn-tools: call this program by a link named kubectl, helm, ctr or crictl")
 		os.Exit(2)
