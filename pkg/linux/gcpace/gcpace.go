@@ -147,8 +147,8 @@ func (p *pacer) growing(now sample) bool {
 	return now.at.Sub(p.grewAt) < settleTime
 }
 
-// idle reports whether the process has allocated little for settleTime.
-func (p *pacer) idle() bool { return p.wanted != 0 && p.wanted <= shortPercent }
+// idle reports whether the process has allocated little, and used little of the processor, for settleTime.
+func (p *pacer) idle() bool { return p.wanted != 0 && p.wanted < shortPercent }
 
 // next returns GOGC for the time after now, and whether a burst has ended.
 func (p *pacer) next(before, now sample) (percent int, release bool) {

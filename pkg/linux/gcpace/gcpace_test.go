@@ -60,8 +60,9 @@ func TestGrowingHeapGetsLittleGarbage(t *testing.T) {
 
 func TestBusyOnASlowMachine(t *testing.T) {
 	now := sample{at: time.Unix(10, 0), processor: 8 * time.Second, allocated: 2 * mib, scanned: 100 * mib, available: 4000 * mib}
-	if percent, _ := new(pacer).next(sample{at: time.Unix(0, 0)}, now); percent != shortPercent {
-		t.Errorf("next() = %d; want %d", percent, shortPercent)
+	var p pacer
+	if percent, _ := p.next(sample{at: time.Unix(0, 0)}, now); percent != shortPercent || p.idle() {
+		t.Errorf("next() = %d, idle() = %t; want %d, false", percent, p.idle(), shortPercent)
 	}
 }
 
