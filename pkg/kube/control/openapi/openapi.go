@@ -75,7 +75,8 @@ type server struct {
 
 	mu     sync.Mutex  // guards what follows, and lets only one request at a time build
 	built  *documents  // nil: nothing is in memory
-	forget *time.Timer // drops built
+	forget *time.Timer // calls drop
+	usedAt time.Time   // when the last build ended
 }
 
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -127,16 +128,24 @@ func (s *server) build(r *http.Request, f func(context.Context, *documents) (htt
 		s.built = newDocuments(s.Options)
 		s.forget = time.AfterFunc(keepFor, s.drop)
 	}
-	defer s.forget.Reset(keepFor)
+	defer func() {
+		s.usedAt = time.Now()
+		s.forget.Reset(keepFor)
+	}()
 	return f(ctx, s.built)
 }
 
+// drop frees the documents, unless it had to wait for a build.
 func (s *server) drop() {
 	s.mu.Lock()
-	s.built = nil
-	s.forget.Stop()
+	unused := time.Since(s.usedAt) >= keepFor
+	if unused {
+		s.built = nil
+	}
 	s.mu.Unlock()
-	debug.FreeOSMemory()
+	if unused {
+		debug.FreeOSMemory()
+	}
 }
 
 // aggregated returns the aggregator's own answer to r, in JSON.

@@ -170,6 +170,10 @@ func TestDocumentsAreDropped(t *testing.T) {
 				t.Error("documents in use were dropped")
 			}
 		}
+		a.drop() // as a timer does that fires during a long build
+		if !a.inMemory() {
+			t.Error("documents were dropped right after their build")
+		}
 		pass(keepFor / 2)
 		if a.inMemory() {
 			t.Error("unused documents are still in memory")
