@@ -3,7 +3,6 @@ package control
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -24,15 +23,15 @@ import (
 
 // runAPIServer is upstream's Run with a handler in front of everything else: a request reaches it before authentication and before
 // the limits of time and number.
-func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front func(http.Handler) http.Handler, accounts *accountKeys, extension Extension) error {
-	options, err := s.apiserver.Complete(ctx)
+func (p *plane) runAPIServer(ctx context.Context) error {
+	options, err := p.components.apiserver.Complete(ctx)
 	if err != nil {
 		return fmt.Errorf("complete options: %w", err)
 	}
 	if errs := options.Validate(); len(errs) > 0 {
 		return fmt.Errorf("options: %w", errors.NewAggregate(errs))
 	}
-	if err := accounts.takeOver(options); err != nil {
+	if err := p.files.accounts.takeOver(options); err != nil {
 		return err
 	}
 	config, err := apiserver.NewConfig(options)
@@ -41,8 +40,8 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	}
 	spareFlash(config)
 	core := &config.KubeAPIs.ControlPlane
-	if s.ownStore != "" {
-		conn, err := storeconn.Open(s.ownStore)
+	if p.components.ownStore != "" {
+		conn, err := storeconn.Open(p.components.ownStore)
 		if err != nil {
 			return err
 		}
@@ -53,11 +52,11 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	if chain, ok := core.Generic.AdmissionControl.(podsecurity.Chain); ok { // all of upstream's chains are
 		core.Generic.AdmissionControl = podsecurity.Quiet(chain, core.VersionedInformers.Core().V1().Namespaces().Lister())
 	}
-	server, err := createServer(ctx, log, config, front)
+	server, err := p.createServer(ctx, config)
 	if err != nil {
 		return err
 	}
-	if extension != nil {
+	if extension := p.options.Extension; extension != nil {
 		if err := extension.Install(server.GenericAPIServer, core.VersionedInformers, config.KubeAPIs.Extra.KubeletClientConfig); err != nil {
 			return fmt.Errorf("extend: %w", err)
 		}
@@ -70,10 +69,10 @@ func (s *components) runAPIServer(ctx context.Context, log *slog.Logger, front f
 	return prepared.Run(ctx)
 }
 
-// createServer is upstream's CreateServerChain, with front, with OpenAPI on demand, and with hooks that delay only the first start.
-func createServer(ctx context.Context, log *slog.Logger, config *apiserver.Config, front func(http.Handler) http.Handler) (*aggregatorserver.APIAggregator, error) {
+// createServer is upstream's CreateServerChain, with the front, with OpenAPI on demand, and with hooks that delay only the first start.
+func (p *plane) createServer(ctx context.Context, config *apiserver.Config) (*aggregatorserver.APIAggregator, error) {
 	var outermost atomic.Pointer[genericapiserver.GenericAPIServer]
-	withOpenAPI, err := onDemandOpenAPI(ctx, config, &outermost, log)
+	withOpenAPI, err := onDemandOpenAPI(ctx, config, &outermost, p.log)
 	if err != nil {
 		return nil, fmt.Errorf("configure OpenAPI: %w", err)
 	}
@@ -81,7 +80,7 @@ func createServer(ctx context.Context, log *slog.Logger, config *apiserver.Confi
 	aggregator := config.Aggregator.GenericConfig
 	chain := aggregator.BuildHandlerChainFunc
 	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		return front(chain(withOpenAPI(api), c))
+		return p.front.wrap(chain(withOpenAPI(api), c))
 	}
 	completed, err := config.Complete()
 	if err != nil {
@@ -99,7 +98,7 @@ func createServer(ctx context.Context, log *slog.Logger, config *apiserver.Confi
 		openapi.InstallEmpty(delegate.Handler.NonGoRestfulMux)
 	}
 	skipped.Delete(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
-	if err := addDefaultsHooks(server.GenericAPIServer, log, rbacrest.RESTStorageProvider{}, schedulingrest.RESTStorageProvider{}); err != nil {
+	if err := addDefaultsHooks(server.GenericAPIServer, p.log, p.warnings); err != nil {
 		return nil, err
 	}
 	return server, nil

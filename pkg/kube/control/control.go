@@ -17,7 +17,7 @@
 //	certificates, expiry, rotation     keys, certificates, and new authorities; accounts has those of service accounts
 //	front, frontnode, nodebook         who may use the apiserver's port; sessions ends the requests of those who may no more
 //	etcd, dataversion, joining         where the data are, and which Kubernetes may use them
-//	operator, cluster, access, tokens  what the operator asks
+//	operator, cluster, access, tokens  what the operator asks; warnings is what the status shows unasked
 package control
 
 import (
@@ -108,6 +108,7 @@ type plane struct {
 	data       *dataVersion
 	components *components
 	front      *front
+	warnings   *warnings
 	client     kubernetes.Interface // of the own apiserver, with an administrator's rights
 	config     *rest.Config
 	// operatorClient is for what a person asks by cairnctl. The audit log has its reads.
@@ -159,6 +160,7 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 		log.Info("on trial: the apiserver behaves as the version before it, so that this one can read all data", "emulated", emulated)
 	}
 	p := &plane{options: o, log: log, files: files, data: data, front: newFront(o, log), ends: make(chan ended, 16), grace: startingGrace}
+	p.warnings = newWarnings(o.say)
 	if p.components, err = newComponents(o); err != nil {
 		return nil, err
 	}
@@ -187,6 +189,7 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 		return nil, err
 	}
 	p.clocks = newClocks(o, p.client, log)
+	p.clocks.say = p.warnings.about("clocks")
 	p.leadership.wrongClock = p.clocks.wrong
 	p.nodes = newNodeBook(p.client, slices.Concat(o.Settings.PodCIDRs, o.Settings.ServiceCIDRs))
 	p.front.nodes, p.nodes.gone = p.nodes, p.nodeGone
@@ -235,7 +238,7 @@ func (p *plane) startServer(ctx context.Context) {
 		p.server = append(p.server, start(ctx, component{"tunnels", p.tunnels.Run}, p.ends))
 	}
 	p.server = append(p.server, start(ctx, component{apiserverName, func(ctx context.Context) error {
-		return p.components.runAPIServer(ctx, p.log, p.front.wrap, &p.files.accounts, p.options.Extension)
+		return p.runAPIServer(ctx)
 	}}, p.ends))
 }
 

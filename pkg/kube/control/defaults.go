@@ -9,24 +9,26 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/client-go/kubernetes"
+	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
+	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // addDefaultsHooks adds upstream's hooks that create the default roles and priority classes. Each sleeps for a second before it begins,
 // and upstream is not ready until they end. Here they delay only the first start of a cluster. Later they run beside the start, and
-// restore what was deleted or what a new version adds.
-func addDefaultsHooks(server *genericapiserver.GenericAPIServer, log *slog.Logger, providers ...genericapiserver.PostStartHookProvider) error {
+// restore what was deleted or what a new version adds. While one of them fails, the status says so.
+func addDefaultsHooks(server *genericapiserver.GenericAPIServer, log *slog.Logger, status *warnings) error {
 	client, err := kubernetes.NewForConfig(server.LoopbackClientConfig)
 	if err != nil {
 		return err
 	}
-	for _, provider := range providers {
+	for _, provider := range []genericapiserver.PostStartHookProvider{rbacrest.RESTStorageProvider{}, schedulingrest.RESTStorageProvider{}} {
 		name, hook, err := provider.PostStartHook()
 		if err != nil {
 			return fmt.Errorf("hook %s: %w", name, err)
 		}
-		if err := server.AddPostStartHook(name, onlyFirstWaits(client, log.With("hook", name), hook)); err != nil {
+		if err := server.AddPostStartHook(name, onlyFirstWaits(client, log.With("hook", name), status.about(name), hook)); err != nil {
 			return err
 		}
 	}
@@ -34,7 +36,7 @@ func addDefaultsHooks(server *genericapiserver.GenericAPIServer, log *slog.Logge
 }
 
 // onlyFirstWaits returns a hook that waits for hook only if no API server of this cluster has been ready before.
-func onlyFirstWaits(client kubernetes.Interface, log *slog.Logger, hook genericapiserver.PostStartHookFunc) genericapiserver.PostStartHookFunc {
+func onlyFirstWaits(client kubernetes.Interface, log *slog.Logger, warn func(string), hook genericapiserver.PostStartHookFunc) genericapiserver.PostStartHookFunc {
 	return func(c genericapiserver.PostStartHookContext) error {
 		if !wasReadyBefore(c, client) {
 			return hook(c)
@@ -42,7 +44,9 @@ func onlyFirstWaits(client kubernetes.Interface, log *slog.Logger, hook generica
 		go func() {
 			_ = retry.Until(c, time.Second, time.Minute, func() error { return hook(c) }, func(err error, pause time.Duration) {
 				log.Error("default objects not checked", "error", err, "pause", pause)
+				warn(fmt.Sprintf("default objects not checked: %v", err))
 			}) // it fails only when the server stops
+			warn("")
 		}()
 		return nil
 	}

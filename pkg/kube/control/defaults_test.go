@@ -17,7 +17,8 @@ func TestOnlyTheFirstStartWaitsForDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := fake.NewClientset()
 		var calls atomic.Int32
-		hook := onlyFirstWaits(client, slog.New(slog.DiscardHandler), func(genericapiserver.PostStartHookContext) error {
+		said := make(chan string, 10)
+		hook := onlyFirstWaits(client, slog.New(slog.DiscardHandler), func(text string) { said <- text }, func(genericapiserver.PostStartHookContext) error {
 			time.Sleep(time.Second)
 			if calls.Add(1) <= 2 {
 				return errors.New("no quorum")
@@ -39,6 +40,9 @@ func TestOnlyTheFirstStartWaitsForDefaults(t *testing.T) {
 		time.Sleep(time.Hour)
 		if calls.Load() != 3 {
 			t.Errorf("the hook ran %d times; want 3: until it succeeds", calls.Load())
+		}
+		if first, last := <-said, <-said; first != "default objects not checked: no quorum" || last != "" {
+			t.Errorf("status %q, then %q; want the error, then none", first, last)
 		}
 	})
 }
