@@ -157,7 +157,8 @@ func TestRemove(t *testing.T) {
 // TestProcess looks at a process that has said something and written 400 KiB.
 func TestProcess(t *testing.T) {
 	// Not to a file system in memory, which sends nothing to a disk.
-	script := "dd if=/dev/zero of=$DIR/f bs=4096 count=100 conv=fsync 2>/dev/null; echo said; exec sleep 60"
+	// The shell waits by itself. If it became another program, there would be a moment in which it has no memory.
+	script := "dd if=/dev/zero of=$DIR/f bs=4096 count=100 conv=fsync 2>/dev/null; mkfifo $DIR/never; echo said; read line < $DIR/never"
 	p, err := startProcess(t.Context(), []string{"sh", "-c", script}, []string{"DIR=" + t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
