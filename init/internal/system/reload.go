@@ -123,7 +123,7 @@ func applyConfig(ctx context.Context, m *machine, c *config.Config, document []b
 		case change.Files:
 			errs = append(errs, os.RemoveAll("/etc/environment"), m.writeFiles(ctx))
 		case change.Keys:
-			errs = append(errs, m.setUpSSH(ctx))
+			errs = append(errs, m.setUpSSH(ctx), m.services.current().SetEnabled("sshd", len(c.SSHAuthorizedKeys) > 0))
 		}
 	}
 	if fresh := slices.Contains(plan.Steps, change.Interfaces); fresh || slices.Contains(plan.Steps, change.Names) {

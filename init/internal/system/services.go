@@ -114,14 +114,12 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			table[i].Watchdog = silenceLimit
 		}
 	}
-	if ssh {
-		table = append(table, supervise.Service{
-			// In the foreground, with messages on standard error, without passwords.
-			Name: "sshd", Argv: []string{"/usr/sbin/dropbear", "-F", "-E", "-s", "-r", hostKey, "-p", "22"}, OOMScore: -900,
-			MainOnly: true, // sessions survive a restart, which somebody may ask for in one
-		})
-	}
-	return table
+	return append(table, supervise.Service{
+		// In the foreground, with messages on standard error, without passwords.
+		Name: "sshd", Argv: []string{"/usr/sbin/dropbear", "-F", "-E", "-s", "-r", hostKey, "-p", "22"}, OOMScore: -900,
+		MainOnly: true, // sessions survive a restart, which somebody may ask for in one
+		Disabled: !ssh,
+	})
 }
 
 // withDatastore adapts the table to the cluster's datastore.

@@ -3,6 +3,7 @@ package system
 import (
 	"flag"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/sequence"
+	"github.com/cairn-os/cairn/pkg/boot/supervise"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 	"github.com/cairn-os/cairn/pkg/linux/reaper"
@@ -73,7 +75,8 @@ func TestServices(t *testing.T) {
 			checkServices(t, role, total)
 		}
 	}
-	if n := len(services(1<<30, false, config.Own, config.RoleServer)); n != 7 {
+	withoutKeys := services(1<<30, false, config.Own, config.RoleServer)
+	if n := len(slices.DeleteFunc(withoutKeys, func(s supervise.Service) bool { return s.Disabled })); n != 7 {
 		t.Errorf("without keys %d services; want 7, and no sshd", n)
 	}
 }
@@ -110,6 +113,9 @@ func TestServiceTable(t *testing.T) {
 	table := func(name string, datastore config.DatastoreKind, role string) {
 		b.WriteString(name + "\n")
 		for _, s := range services(1<<30, false, datastore, role) {
+			if s.Disabled {
+				continue
+			}
 			b.WriteString("  " + s.Name)
 			if s.Oneshot {
 				b.WriteString(" oneshot")

@@ -71,6 +71,7 @@ type machine struct {
 	state    State
 	then     afterStop     // for Stopping
 	down     bool          // the whole supervisor is stopping: nothing may start again
+	disabled bool          // the configuration does not ask for the service
 	deadline time.Duration // when tick must act; 0: never
 	pid      int           // not 0 in Starting, Ready and Stopping only
 	killed   bool          // SIGKILL was sent in this Stopping
@@ -91,7 +92,12 @@ type machine struct {
 // satisfied reports whether the services that depend on this one may start.
 func (m *machine) satisfied() bool { return m.state == Ready || m.state == Done }
 
-func newMachine(svc Service) *machine { return &machine{svc: svc, state: Waiting} }
+func newMachine(svc Service) *machine {
+	if svc.Disabled {
+		return &machine{svc: svc, state: Stopped, disabled: true}
+	}
+	return &machine{svc: svc, state: Waiting}
+}
 
 func (m *machine) illegal(event string) error {
 	return fmt.Errorf("%s: %w: %s while %s", m.svc.Name, errIllegal, event, m.state)

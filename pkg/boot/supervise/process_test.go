@@ -317,6 +317,35 @@ func TestRequests(t *testing.T) {
 	}
 }
 
+func TestDisabledService(t *testing.T) {
+	ssh := service("ssh", "good")
+	ssh.Disabled = true
+	w := run(t, ssh, service("web", "good"))
+	web := w.ready("web")
+	onlyWeb := func() {
+		t.Helper()
+		if all := w.Status(); len(all) != 1 || all[0].PID != web.PID {
+			t.Errorf("Status() = %+v; want only web", all)
+		}
+		if err := w.Start("ssh"); !errors.Is(err, ErrUnknown) {
+			t.Errorf("Start of a disabled service = %v; want ErrUnknown", err)
+		}
+	}
+	onlyWeb()
+	for range 2 { // the second time changes nothing
+		if err := w.SetEnabled("ssh", true); err != nil {
+			t.Fatal(err)
+		}
+		if p := w.ready("ssh"); p.Restarts != 0 {
+			t.Errorf("ssh has restarted %d times", p.Restarts)
+		}
+	}
+	if err := w.SetEnabled("ssh", false); err != nil {
+		t.Fatal(err)
+	}
+	onlyWeb()
+}
+
 func TestUnstartableService(t *testing.T) {
 	w := run(t, Service{Name: "web", Argv: []string{t.TempDir() + "/none"}})
 	p := w.process("web", "backing off", func(p status.Process) bool { return p.State == string(Backoff) })

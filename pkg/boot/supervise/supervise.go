@@ -63,6 +63,8 @@ type Service struct {
 	// MainOnly confines SIGKILL to the main process. containerd needs it: its shims live in its cgroup, and they and
 	// their pods outlive its restart.
 	MainOnly bool
+	// Disabled services do not run, and the status leaves them out, until Supervisor.SetEnabled. No service may come After one.
+	Disabled bool
 }
 
 const (

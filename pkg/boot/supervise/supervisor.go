@@ -262,12 +262,31 @@ func (s *Supervisor) Stop(name string) error { return s.request(name, reqStop) }
 // Restart stops a service, if it runs, and starts it at once.
 func (s *Supervisor) Restart(name string) error { return s.request(name, reqRestart) }
 
+// SetEnabled starts a disabled service, or stops an enabled one and disables it. It does nothing if the service is so already.
+func (s *Supervisor) SetEnabled(name string, enabled bool) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	u, err := s.unit(name)
+	if err != nil || u.m.disabled != enabled {
+		return err
+	}
+	req := reqStop
+	if enabled {
+		req = reqStart
+	}
+	u.m.disabled = !enabled
+	return s.do(u, func(now time.Duration) ([]action, error) { return u.m.request(now, req) })
+}
+
 func (s *Supervisor) request(name string, req request) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	u, err := s.unit(name)
 	if err != nil {
 		return err
+	}
+	if u.m.disabled {
+		return fmt.Errorf("%w: %q", ErrUnknown, name)
 	}
 	return s.do(u, func(now time.Duration) ([]action, error) { return u.m.request(now, req) })
 }
@@ -281,17 +300,18 @@ func (s *Supervisor) unit(name string) (*unit, error) {
 	return nil, fmt.Errorf("%w: %q", ErrUnknown, name)
 }
 
-// Status returns the state of all services, in the order given to New.
+// Status returns the state of all enabled services, in the order given to New.
 func (s *Supervisor) Status() []status.Process {
 	s.mu.Lock()
-	out := make([]status.Process, 0, len(s.units))
-	for _, u := range s.units {
+	enabled := slices.DeleteFunc(slices.Clone(s.units), func(u *unit) bool { return u.m.disabled })
+	out := make([]status.Process, 0, len(enabled))
+	for _, u := range enabled {
 		out = append(out, u.describe())
 	}
 	s.mu.Unlock()
 	for i := range out { // reads files: not under the lock
 		if out[i].PID != 0 {
-			s.units[i].measure(&out[i])
+			enabled[i].measure(&out[i])
 		}
 	}
 	return out

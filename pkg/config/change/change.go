@@ -44,7 +44,7 @@ var live = []struct {
 	{"cairn.time_zone", Files, "cairnd"}, // for the schedule of backups
 	{"ssh_authorized_keys", Keys, "cairnd"},
 	{"cairn.dns_nameservers cairn.network.nameservers cairn.network.search", Names, "dns"},
-	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns"},
+	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns cairnd"}, // for its links, which would time out first
 	{"cairn.labels cairn.taints cairn.network.firewall.open cairn.cluster.kubelet_args cairn.cluster.kube_proxy_args", "", "node"},
 	{"cairn.cluster.tls_sans cairn.cluster.audit cairn.cluster.pod_security cairn.cluster.disable cairn.cluster.kube_apiserver_args " +
 		"cairn.cluster.profile cairn.cluster.kube_controller_manager_args cairn.cluster.kube_scheduler_args", "", "control"},
@@ -89,8 +89,7 @@ func Undone(tried, old *config.Config) bool {
 // needsBoot has the exceptions to live: changes that add or remove a process, or that need one which the machine lacks.
 func needsBoot(path string, from, to *config.Config) bool {
 	iscsi := func(c *config.Config) bool { return slices.Contains(c.Cairn.Modules, "iscsi_tcp") }
-	return strings.HasPrefix(path, "ssh_authorized_keys") && (len(from.SSHAuthorizedKeys) == 0 || len(to.SSHAuthorizedKeys) == 0) ||
-		strings.HasPrefix(path, "cairn.modules") && iscsi(from) != iscsi(to) ||
+	return strings.HasPrefix(path, "cairn.modules") && iscsi(from) != iscsi(to) ||
 		strings.HasPrefix(path, "cairn.network.firewall") && to.EffectiveRole() == config.RoleWitness
 }
 

@@ -13,7 +13,8 @@ func TestBetween(t *testing.T) {
 		{"cairn: {labels: {a: b}}", "cairn: {taints: ['a:NoSchedule'], ntp_servers: [a]}", "[] [node cairnd] []"},
 		{"{}", "cairn: {environment: {A: b}, time_zone: UTC, network: {search: [a]}}", "[files name servers] [containerd control node cairnd dns] []"},
 		{"ssh_authorized_keys: ['github:a']", "ssh_authorized_keys: ['github:b']", "[ssh keys] [cairnd] []"},
-		{"{}", "ssh_authorized_keys: ['github:a', 'github:b']", "[] [] [ssh_authorized_keys]"},
+		{"{}", "ssh_authorized_keys: ['github:a', 'github:b']", "[ssh keys] [cairnd] []"},
+		{"ssh_authorized_keys: ['github:a']", "{}", "[ssh keys] [cairnd] []"},
 		{"{}", "cairn: {backup: {folder: /var/lib/usb, passphrase: oven tulip gravel}}", "[] [cairnd] []"},
 		{"hostname: a", "hostname: b\nrun_cmd: [a]\ncairn: {labels: {a: b}}", "[] [node] [hostname run_cmd]"},
 	} {
