@@ -32,19 +32,8 @@ type tunnel struct {
 // certificate that the caller has verified. Handler must see requests before anything that wraps their ResponseWriter.
 func (s *Server) Handler(identify func(*http.Request) (node string, ok bool)) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.Method != http.MethodGet {
-			w.Header().Set("Allow", http.MethodGet)
-			http.Error(w, "ask for a tunnel by GET", http.StatusMethodNotAllowed)
-			return
-		}
-		if r.Header.Get("Upgrade") != upgrade || r.ProtoMajor != 1 {
-			w.Header().Set("Upgrade", upgrade)
-			http.Error(w, "a tunnel needs HTTP/1.1 and Upgrade: "+upgrade, http.StatusUpgradeRequired)
-			return
-		}
-		node, ok := identify(r)
-		if !ok || node == "" {
-			http.Error(w, "a tunnel needs the client certificate of a node", http.StatusForbidden)
+		node, ok := admit(w, r, identify)
+		if !ok {
 			return
 		}
 		claims, err := parseAddresses(r.Header.Get(addressesHeader))
@@ -64,6 +53,26 @@ func (s *Server) Handler(identify func(*http.Request) (node string, ok bool)) ht
 	})
 }
 
+// admit returns the node that asks for a tunnel or a link. It answers a request that it refuses.
+func admit(w http.ResponseWriter, r *http.Request, identify func(*http.Request) (string, bool)) (node string, ok bool) {
+	if r.Method != http.MethodGet {
+		w.Header().Set("Allow", http.MethodGet)
+		http.Error(w, "ask for a tunnel by GET", http.StatusMethodNotAllowed)
+		return "", false
+	}
+	if r.Header.Get("Upgrade") != upgrade || r.ProtoMajor != 1 {
+		w.Header().Set("Upgrade", upgrade)
+		http.Error(w, "a tunnel needs HTTP/1.1 and Upgrade: "+upgrade, http.StatusUpgradeRequired)
+		return "", false
+	}
+	node, ok = identify(r)
+	if !ok || node == "" {
+		http.Error(w, "a tunnel needs the client certificate of a node", http.StatusForbidden)
+		return "", false
+	}
+	return node, true
+}
+
 func parseAddresses(text string) (all []netip.Addr, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		if part == "" {
@@ -78,23 +87,28 @@ func parseAddresses(text string) (all []netip.Addr, err error) {
 	return all, nil
 }
 
-// accept answers the request for a tunnel, and uses its connection as a client of HTTP/2.
-func (s *Server) accept(conn net.Conn, t *tunnel) error {
+// reverse answers the request for a tunnel or a link, and uses its connection as a client of HTTP/2.
+func reverse(conn net.Conn, ping time.Duration) (*http.ClientConn, error) {
 	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
-		return err
+		return nil, err
 	}
 	if _, err := fmt.Fprintf(conn, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", upgrade); err != nil {
-		return err
+		return nil, err
 	}
 	transport := &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-		Protocols:   http2Only(), HTTP2: http2Config(s.o.ping),
+		Protocols:   http2Only(), HTTP2: http2Config(ping),
 	}
-	var err error
-	if t.client, err = transport.NewClientConn(context.Background(), "http", "node:80"); err != nil {
-		return err
+	client, err := transport.NewClientConn(context.Background(), "http", "node:80")
+	if err != nil {
+		return nil, err
 	}
-	if err := conn.SetDeadline(time.Time{}); err != nil {
+	return client, conn.SetDeadline(time.Time{})
+}
+
+// accept makes conn the connection of t, and t available.
+func (s *Server) accept(conn net.Conn, t *tunnel) (err error) {
+	if t.client, err = reverse(conn, s.o.ping); err != nil {
 		return err
 	}
 	if !s.add(t) {

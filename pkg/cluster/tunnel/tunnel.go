@@ -10,6 +10,8 @@
 // nothing. A node is believed only what its certificate says: its name. An address that it claims counts if the cluster
 // recorded it for that node. Connections for no node in particular go through the server's own node or that of another server,
 // never through an agent: it could read them.
+//
+// A link is a second connection of the same kind, which cairnd opens. It carries requests to cairnd's own handler, and dials nothing.
 package tunnel
 
 import (
@@ -38,6 +40,8 @@ const (
 	// pingAfter is how long a tunnel may be silent before either end asks whether the other still lives. The answer may take
 	// as long.
 	pingAfter = 4500 * time.Millisecond
+	// longestPingAnswer is how long the answer may take where pings are rarer than that.
+	longestPingAnswer = 20 * time.Second
 )
 
 // http2Only and http2Config make a tunnel's connection speak HTTP/2 from its first byte.
@@ -50,7 +54,7 @@ func http2Only() *http.Protocols {
 func http2Config(ping time.Duration) *http.HTTP2Config {
 	return &http.HTTP2Config{
 		MaxConcurrentStreams: maxStreams, MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: tunnelWindow,
-		SendPingTimeout: ping, PingTimeout: ping,
+		SendPingTimeout: ping, PingTimeout: min(ping, longestPingAnswer),
 	}
 }
 
