@@ -311,7 +311,7 @@ func (s *batteryShop) restartServer(t *testing.T, disable string) {
 func (s *batteryShop) testSwitching(t *testing.T) {
 	s.restartServer(t, "coredns, metrics-server, servicelb, local-storage, network-policy, helm, traefik")
 	shows(t, s.server, "kubectl get -A -o name services,deployments,storageclasses,ingressclasses,apiservices,clusterroles,addons | "+
-		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -v system:kube-dns | xargs",
+		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -vE 'system:kube-dns|cairn:machine-(view|operate|admin)$' | xargs",
 		"^addon.k3s.cattle.io/cairn-batteries addon.k3s.cattle.io/cairn-gateway-crds addon.k3s.cattle.io/cairn-helm$")
 	// The last two only name the kinds that still have objects.
 	shows(t, s.server, "kubectl -n kube-system get addon cairn-helm cairn-gateway-crds", `(?s)helmchartconfigs\.helm.* httproutes\.gateway`)

@@ -73,6 +73,7 @@ type Machine struct {
 	upgrades *upgrades
 	// share is nil on a machine that is no node.
 	share *neighbours.Share
+	links *links
 	// synced is told by clock when the time becomes right.
 	synced chan struct{}
 
@@ -98,6 +99,7 @@ func New(opt Options) (*Machine, error) {
 		boot: boot{id: strings.TrimSpace(string(id)), shared: !opt.KeepTime, since: since},
 		node: status.Node{Name: opt.Node, Reason: nodewatch.ReasonNoKubeconfig}, synced: make(chan struct{}, 1),
 	}
+	m.links = &links{site: site{opt}}
 	if opt.KeepTime {
 		m.clock = m.newClock()
 	}
@@ -151,6 +153,7 @@ func (m *Machine) Run(ctx context.Context) error {
 	wg.Go(func() { m.answerMulticast(ctx) })
 	if m.opt.Kubeconfig != "" {
 		m.serveSite(ctx, &wg)
+		wg.Go(func() { m.links.run(ctx) })
 	}
 	if !m.opt.Idle {
 		if m.upgrades, err = m.newUpgrades(ctx); err != nil {
@@ -319,7 +322,7 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	m.mu.Unlock()
 	if m.opt.Kubeconfig != "" {
 		node = confirmed(node, st.Processes)
-		st.Node = &node
+		st.Node, st.Links = &node, m.links.status()
 	}
 	if m.upgrades != nil && m.upgrades.health != nil {
 		st.Health = m.upgrades.healthSeen()

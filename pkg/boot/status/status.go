@@ -51,8 +51,16 @@ type Status struct {
 	SilentNameServers []string `json:"silent_name_servers,omitempty"`
 	// Workloads is nil if there is nothing to say about them, while no API server answers, and until cairnctl has asked.
 	Workloads *Workloads `json:"workloads,omitempty"`
+	// Links are the connections by which "cairnctl --node" reaches the machine. They do not change the verdict.
+	Links []Link `json:"links,omitempty"`
 	// Drivers is nil if no device waits for a driver, and until cairnctl has looked. It does not change the verdict.
 	Drivers *Drivers `json:"drivers,omitempty"`
+}
+
+// Link is cairnd's connection to one server.
+type Link struct {
+	Server  string `json:"server"`            // host:port
+	Problem string `json:"problem,omitempty"` // why the link is down; empty if it is up
 }
 
 // Drivers lists the devices whose driver is in a set that the image lacks, or did not load.

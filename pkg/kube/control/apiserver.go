@@ -80,7 +80,7 @@ func (p *plane) createServer(ctx context.Context, config *apiserver.Config) (*ag
 	aggregator := config.Aggregator.GenericConfig
 	chain := aggregator.BuildHandlerChainFunc
 	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		return p.front.wrap(chain(withOpenAPI(api), c))
+		return p.front.wrap(chain(p.relay.Wrap(withOpenAPI(api), c.Authorization.Authorizer), c))
 	}
 	completed, err := config.Complete()
 	if err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/kube/control/relay"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -71,6 +72,12 @@ func (p *plane) bootstrap(ctx context.Context) error {
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: leaseNamespace}}
 	if _, err := client.CoreV1().Namespaces().Create(ctx, system, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create namespace %s: %w", leaseNamespace, err)
+	}
+	for _, role := range relay.Roles() {
+		_, err := client.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
+		if err != nil && !apierrors.IsAlreadyExists(err) {
+			return fmt.Errorf("create cluster role %s: %w", role.Name, err)
+		}
 	}
 	for _, b := range bindings() {
 		_, err := client.RbacV1().ClusterRoleBindings().Create(ctx, &b, metav1.CreateOptions{})

@@ -42,6 +42,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
+	"github.com/cairn-os/cairn/pkg/kube/control/relay"
 )
 
 const (
@@ -116,6 +117,7 @@ type plane struct {
 	leadership     *leadership
 	clocks         *clocks
 	tunnels        *tunnel.Server // nil: there are none
+	relay          *relay.Relay
 	nodes          *nodeBook
 	machines       *machines.Registry
 
@@ -196,6 +198,8 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	if p.front.revoked, err = access.NewRevocations(p.client, func(id string) { p.front.sessions.endCaller(caller{kubeconfig: id}) }); err != nil {
 		return nil, err
 	}
+	p.relay = &relay.Relay{Links: tunnel.NewLinks(log), Nodes: p.nodes.names}
+	p.front.links = p.relay.Links.Handler(p.front.identify)
 	return p, p.makeTunnels()
 }
 
@@ -240,6 +244,8 @@ func (p *plane) startServer(ctx context.Context) {
 	p.server = append(p.server, start(ctx, component{apiserverName, func(ctx context.Context) error {
 		return p.runAPIServer(ctx)
 	}}, p.ends))
+	// It stops first: the apiserver would wait for a log that somebody follows.
+	p.server = append(p.server, start(ctx, component{"links", p.relay.Run}, p.ends))
 }
 
 func (p *plane) serverReady(ctx context.Context) error {

@@ -37,6 +37,7 @@ type front struct {
 	revoked   *access.Revocations // nil: no kubeconfig is
 	sessions  sessions
 	tunnel    http.Handler // nil: there are no tunnels
+	links     http.Handler
 	log       *slog.Logger
 	now       func() time.Time
 	joining   atomic.Pointer[http.Handler] // nil until the cluster is ready to take machines in
@@ -58,6 +59,10 @@ func (f *front) wrap(next http.Handler) http.Handler {
 			f.serveJoin(w, r)
 		case tunnel.Path:
 			f.serveTunnel(w, r)
+		case tunnel.LinkPath:
+			// As a session, a link ends when its machine is removed or its CA is replaced.
+			who, _ := f.callerOf(r)
+			f.sessions.serve(who, w, r, f.links.ServeHTTP)
 		default:
 			f.serveAPI(w, r, next)
 		}
@@ -200,7 +205,7 @@ func (f *front) serveTunnel(w http.ResponseWriter, r *http.Request) {
 	f.tunnel.ServeHTTP(w, r)
 }
 
-// identify is nodeOf for the tunnels.
+// identify is nodeOf for tunnels and links.
 func (f *front) identify(r *http.Request) (node string, ok bool) {
 	node, err := f.nodeOf(r)
 	if err != nil {

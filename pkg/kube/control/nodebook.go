@@ -123,6 +123,13 @@ func (b *nodeBook) record(node string) (r join.NodeRecord, ok bool) {
 	return r, ok
 }
 
+// names returns the sorted names of the servers and agents.
+func (b *nodeBook) names() []string {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(b.nodes)), func(name string) bool { return b.nodes[name].Role == membership.Witness })
+}
+
 // isServer reports whether the node is a server's.
 func (b *nodeBook) isServer(node string) bool {
 	r, ok := b.record(node)

@@ -1,0 +1,130 @@
+package commands
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+)
+
+func shell(t *testing.T) *Runner {
+	return &Runner{Program: "/bin/sh", SpoolDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+}
+
+func request(ctx context.Context, level remote.Level, in io.Reader, script string) *http.Request {
+	r := httptest.NewRequestWithContext(ctx, http.MethodPost, "/?"+url.Values{remote.ArgParameter: {"-c", script}}.Encode(), in)
+	r.Header.Set(remote.LevelHeader, string(level))
+	r.Header.Set(remote.UserHeader, "ana%40shop")
+	return r
+}
+
+// serve returns the status of the answer, and by their kind the data of its frames.
+func serve(r *Runner, req *http.Request) (int, map[remote.Kind]string) {
+	answer := httptest.NewRecorder()
+	r.ServeHTTP(answer, req)
+	got := map[remote.Kind]string{}
+	for answer.Code == http.StatusOK {
+		f, err := remote.ReadFrame(answer.Body)
+		if err != nil {
+			break
+		}
+		got[f.Kind] += string(f.Data)
+	}
+	return answer.Code, got
+}
+
+func awaitFile(t *testing.T, path string) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if retry.Poll(ctx, 10*time.Millisecond, func(context.Context) bool { _, err := os.Stat(path); return err == nil }) != nil {
+		t.Fatalf("%s does not appear", path)
+	}
+}
+
+func TestStreamsAndExitCode(t *testing.T) {
+	t.Setenv("NOTIFY_SOCKET", "/of/cairnd")
+	for _, input := range []string{"", "small", strings.Repeat("large", memorySpool)} {
+		_, got := serve(shell(t), request(t.Context(), remote.Admin, strings.NewReader(input),
+			`cat /dev/stdin; echo $CAIRN_REMOTE_USER $CAIRN_REMOTE_LEVEL $NOTIFY_SOCKET >&2; exit 3`))
+		if got[remote.Stdout] != input || got[remote.Stderr] != "ana@shop admin\n" || got[remote.Exit] != "\x03" {
+			t.Errorf("with %d bytes of input: %d bytes of output, errors %q, code %q", len(input), len(got[remote.Stdout]), got[remote.Stderr], got[remote.Exit])
+		}
+	}
+}
+
+// TestNothingStarts has requests that must not start their command. Half a config file may well be a valid one.
+func TestNothingStarts(t *testing.T) {
+	mark := filepath.Join(t.TempDir(), "started")
+	half := io.MultiReader(strings.NewReader("hostname: a\n"), iotest.ErrReader(errors.New("link lost")))
+	for name, req := range map[string]*http.Request{
+		"half of the input": request(t.Context(), remote.Admin, half, "touch "+mark),
+		"no level":          request(t.Context(), "", nil, "touch "+mark),
+		"unknown level":     request(t.Context(), "root", nil, "touch "+mark),
+	} {
+		code, _ := serve(shell(t), req)
+		if _, err := os.Stat(mark); err == nil || code == http.StatusOK {
+			t.Fatalf("%s: status %d, and the command's file: %v", name, code, err)
+		}
+	}
+}
+
+func TestCommandOutlivesItsCaller(t *testing.T) {
+	dir := t.TempDir()
+	ctx, leave := context.WithCancel(t.Context())
+	defer leave()
+	result := make(chan map[remote.Kind]string)
+	go func() {
+		_, got := serve(shell(t), request(ctx, remote.Admin, nil, "trap 'echo finished; exit 0' HUP; touch "+dir+"/up; while :; do sleep 0.1; done"))
+		result <- got
+	}()
+	awaitFile(t, dir+"/up")
+	leave()
+	if got := <-result; got[remote.Stdout] != "finished\n" || got[remote.Exit] != "\x00" {
+		t.Errorf("the command ends with %q; want that it gets SIGHUP and finishes", got)
+	}
+}
+
+func TestViewersCannotLockOut(t *testing.T) {
+	r, dir := shell(t), t.TempDir()
+	codes := make(chan string)
+	for i := range mostCommands {
+		mark := filepath.Join(dir, string(rune('a'+i)))
+		go func() {
+			_, got := serve(r, request(t.Context(), remote.View, nil, "touch "+mark+"; exec sleep 600"))
+			codes <- got[remote.Exit]
+		}()
+		awaitFile(t, mark)
+	}
+	for level, want := range map[remote.Level]int{remote.View: http.StatusTooManyRequests, remote.Admin: http.StatusOK} {
+		if code, _ := serve(r, request(t.Context(), level, nil, "true")); code != want {
+			t.Errorf("one more command of the level %s: status %d; want %d", level, code, want)
+		}
+	}
+	r.Stop()
+	for range mostCommands {
+		if code := <-codes; code != "\x81" {
+			t.Errorf("after Stop a command ends with %q; want 129, for SIGHUP", code)
+		}
+	}
+}
+
+func TestCommandName(t *testing.T) {
+	for line, want := range map[string]string{"": "", "logs node -f": "logs node", "token revoke secret": "token revoke", "backup -r age1": "backup"} {
+		if got := commandName(strings.Fields(line)); got != want {
+			t.Errorf("commandName(%s) = %q; want %q", line, got, want)
+		}
+	}
+}

@@ -1,0 +1,119 @@
+package machine
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/cairn-os/cairn/pkg/boot/firewall"
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/cluster/balancer"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
+	"github.com/cairn-os/cairn/pkg/linux/cgroup"
+	"github.com/cairn-os/cairn/pkg/machine/commands"
+)
+
+// links connects this machine to each server, so that "cairnctl --node" reaches it. It needs no other process of the machine.
+type links struct {
+	site site
+
+	mu       sync.Mutex
+	problems map[string]string // by server; empty if its link is up
+}
+
+// run keeps the links until ctx ends.
+func (l *links) run(ctx context.Context) {
+	log := l.site.Log
+	runner := &commands.Runner{Program: "/usr/bin/cairnctl", SpoolDir: "/var/tmp", Log: log}
+	tree, err := cgroup.Open(cgroup.Root)
+	if err == nil {
+		runner.Group, err = tree.Create("remote")
+	}
+	if err != nil && !errors.Is(err, cgroup.ErrUnsupported) {
+		runner.Group = nil
+		log.Warn("remote commands have no cgroup, so they end with cairnd", "error", err)
+	}
+	// The links outlive ctx for a moment: a command may be the reason why cairnd stops.
+	linked, unlink := context.WithCancel(context.WithoutCancel(ctx))
+	defer unlink()
+	defer context.AfterFunc(ctx, func() {
+		runner.Stop()
+		unlink()
+	})()
+	tunnel.RunLink(linked, tunnel.LinkOptions{Servers: l.servers, TLS: l.tls, Handler: runner, Report: l.report, Log: log})
+}
+
+// servers returns the API servers as the process node knew them last, or as they were when the machine joined.
+func (l *links) servers() []string {
+	all, err := balancer.Kept(filepath.Join(filepath.Dir(l.site.Membership), balancer.FileName))
+	if err != nil {
+		own, err := membership.Load(l.site.Membership)
+		if err != nil {
+			return nil // the machine has not joined yet
+		}
+		all = own.Servers
+	}
+	if l.site.Role == membership.Server { // its own API server is missing in the list while that restarts
+		all = append(slices.DeleteFunc(all, isOwnAddress), fmt.Sprint("127.0.0.1:", firewall.APIPort))
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	problems := map[string]string{}
+	for _, server := range all {
+		problem, known := l.problems[server]
+		if !known {
+			problem = "connecting"
+		}
+		problems[server] = problem
+	}
+	l.problems = problems
+	return all
+}
+
+// isOwnAddress reports whether host:port is on this machine.
+func isOwnAddress(server string) bool {
+	address, err := netip.ParseAddrPort(server)
+	if err != nil {
+		return false
+	}
+	own, _ := net.InterfaceAddrs() // none: the server gets two links
+	return slices.ContainsFunc(own, func(a net.Addr) bool {
+		prefix, err := netip.ParsePrefix(a.String())
+		return err == nil && prefix.Addr() == address.Addr()
+	})
+}
+
+func (l *links) tls() (*tls.Config, error) {
+	c, err := l.site.tls("kubelet-client", "server-ca")
+	c.ServerName = "kubernetes" // a name in the certificate of every API server
+	return c, err
+}
+
+func (l *links) report(server string, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, wanted := l.problems[server]; !wanted {
+		return
+	}
+	l.problems[server] = ""
+	if err != nil {
+		l.problems[server] = plain(err.Error())
+	}
+}
+
+func (l *links) status() (all []status.Link) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, server := range slices.Sorted(maps.Keys(l.problems)) {
+		all = append(all, status.Link{Server: server, Problem: l.problems[server]})
+	}
+	return all
+}
