@@ -48,6 +48,11 @@ func TestVMLifecycle(t *testing.T) {
 		shows(t, operator{m}, "kubectl get nodes", `till-1 +Ready`)
 		t.Logf("Ready %.0f s after power-on", time.Since(blank.PowerOn()).Seconds())
 	})
+	t.Run("remote commands", func(t *testing.T) {
+		shows(t, m, "cairnctl --node till-1 status", `Host +till-1,`)
+		// Outside cairnd's cgroup, a command survives cairnd. Machines in namespaces may lack cgroups.
+		shows(t, m, "cairnctl --node $(hostname) version >/dev/null && cat /sys/fs/cgroup/cairn/remote/cpu.stat", `^usage_usec [1-9]`)
+	})
 	must(t, blank.Kill())
 	does(t, operator{m}, "kubectl delete node till-1 --ignore-not-found")
 	t.Run("upgrade and rollback", func(t *testing.T) { (&upgrader{m, api}).testThereAndBack(t, built, r) })

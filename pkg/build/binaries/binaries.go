@@ -24,8 +24,8 @@ import (
 )
 
 // Tags are the build tags of every Go program of a node. All share them, so
-// that packages are compiled once.
-const Tags = "providerless dockerless netgo osusergo urfave_cli_no_docs grpcnotrace no_openssl nosqlite3 libsqlite3"
+// that packages are compiled once. With cairnimage, cairnctl leaves out client-go.
+const Tags = "cairnimage providerless dockerless netgo osusergo urfave_cli_no_docs grpcnotrace no_openssl nosqlite3 libsqlite3"
 
 // Options say what to build and with what.
 type Options struct {

@@ -43,7 +43,7 @@ type applier struct {
 func applyConfigCommand(n node) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "apply [FILE]", Short: "Change the configuration of this machine while it runs", Long: applyLong,
-		Example: "  cairnctl config apply config.yaml --dry-run\n  ssh root@till-07 cairnctl config apply - --try 5m < config.yaml",
+		Example: "  cairnctl config apply config.yaml --dry-run\n  cairnctl --node till-07 config apply config.yaml --try 5m",
 		Args:    usage(cobra.MaximumNArgs(1)),
 	}
 	a := &applier{node: n}

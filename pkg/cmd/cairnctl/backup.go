@@ -113,7 +113,7 @@ func (n node) effectiveConfig() (*config.Config, error) {
 	cfg, err := config.Load(filepath.Join(n.root, sources.Effective))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: run this command on the machine, over ssh", errUnreachable)
+		return nil, fmt.Errorf("%w: run this command on the machine, or give --node NAME", errUnreachable)
 	case errors.Is(err, config.ErrNoConfig):
 		return new(config.Config), nil
 	}

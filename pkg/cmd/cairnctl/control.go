@@ -3,12 +3,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"strings"
 
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
 
@@ -33,13 +35,13 @@ func askControl[T any](ctx context.Context, n node, ask func(*controlapi.Client,
 	return answer, fmt.Errorf("the control plane does not answer: see 'cairnctl status' and 'cairnctl logs control' (%w)", err)
 }
 
-// operatorName says who runs the command, for the audit log: the comment of the SSH key and the client's address, or "local".
+// operatorName says who runs the command, for the audit log: the Kubernetes user of --node, the comment of the SSH key and the
+// client's address, or "local".
 func operatorName(env func(string) string) string {
-	address, _, _ := strings.Cut(env("SSH_CONNECTION"), " ")
-	if address == "" {
-		return "local"
+	name := cmp.Or(env(remote.UserVariable), "local")
+	if address, _, _ := strings.Cut(env("SSH_CONNECTION"), " "); address != "" {
+		name = strings.TrimSpace(env("SSH_PUBKEYINFO") + " from " + address) // Dropbear sets it
 	}
-	name := strings.TrimSpace(env("SSH_PUBKEYINFO") + " from " + address) // Dropbear sets it
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {
 			return '?'

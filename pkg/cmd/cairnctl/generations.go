@@ -31,7 +31,7 @@ func (n node) generations(warnings io.Writer) ([]generation.Generation, error) {
 	case err != nil:
 		fmt.Fprintln(warnings, "warning:", err)
 	case len(all) == 0:
-		return nil, errors.New("this machine keeps no configurations; run cairnctl on the node itself")
+		return nil, errors.New("this machine keeps no configurations; run cairnctl on the node itself, or give --node NAME")
 	}
 	return all, nil
 }

@@ -41,7 +41,7 @@ func explain(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w (are you root?)", err)
 	case down(err):
-		return fmt.Errorf("%w: neither cairnd nor init answers; run cairnctl on the node itself, over ssh: %w", errUnreachable, err)
+		return fmt.Errorf("%w: neither cairnd nor init answers; run cairnctl on the node itself, or give --node NAME: %w", errUnreachable, err)
 	}
 	return err
 }
@@ -69,8 +69,12 @@ func (n node) status(ctx context.Context) (status.Status, error) {
 func (n node) do(ctx context.Context, req initctl.Request) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	err := machineapi.NewClient(n.daemon).Do(ctx, req)
-	if down(err) {
+	aboutDaemon := req.Process == "cairnd" // which would end before it answers
+	var err error
+	if !aboutDaemon {
+		err = machineapi.NewClient(n.daemon).Do(ctx, req)
+	}
+	if aboutDaemon || down(err) {
 		err = initctl.Client{Path: n.init}.Do(ctx, req)
 	}
 	if ends := req.Verb == initctl.VerbReboot || req.Verb == initctl.VerbPowerOff; ends && initctl.HungUp(err) {

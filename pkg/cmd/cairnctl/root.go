@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -26,11 +28,14 @@ const longHelp = `cairnctl shows and controls a Cairn node, and checks cloud-con
 Run it as root on the node. It talks to the machine daemon (cairnd), or to init if the daemon is down. Commands that need
 no node, such as "config check", "flash" and "release", run on any machine.
 
+With --node it runs the command on a machine of a cluster, and needs only a kubeconfig. "cairnctl --node NAME help remote"
+explains that, and "cairnctl --node NAME help" lists that machine's commands.
+
 Exit codes:
   0  success
   1  the command failed, a checked file has problems, or a status shows that something is wrong
   2  wrong usage
-  3  no Cairn node here: neither cairnd nor init answers`
+  3  no Cairn node here: neither cairnd nor init answers; with --node: the machine is not reachable, or the connection was lost`
 
 // paths are where a node's sockets, logs, store and files are.
 type paths struct{ daemon, init, logs, control, agent, store, storeProgram, storeDir, resolvConf, root string }
@@ -52,11 +57,24 @@ type usageError struct{ error }
 
 // run executes one command line and returns the exit code.
 func run(ctx context.Context, stdout, stderr io.Writer, args []string, p paths) int {
+	if callerOf(ctx) == nil { // a remote caller must not get further with this machine's kubeconfig
+		to, rest, err := splitRemote(args)
+		if err != nil {
+			return report(stderr, err)
+		}
+		if to != nil {
+			return to.run(ctx, streams{in: os.Stdin, out: stdout, errs: stderr}, rest)
+		}
+	}
 	cmd := newRoot(p)
 	cmd.SetArgs(args)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	err := cmd.ExecuteContext(ctx)
+	return report(stderr, cmd.ExecuteContext(ctx))
+}
+
+// report prints the error of a command, and returns its exit code.
+func report(stderr io.Writer, err error) int {
 	if err == nil {
 		return exitOK
 	}
@@ -67,7 +85,7 @@ func run(ctx context.Context, stdout, stderr io.Writer, args []string, p paths) 
 	switch {
 	case errors.As(err, &usage):
 		return exitUsage
-	case errors.Is(err, errUnreachable):
+	case errors.Is(err, errUnreachable), errors.Is(err, remote.ErrUnreachable), errors.Is(err, remote.ErrLost):
 		return exitUnreachable
 	default:
 		return exitFailed
@@ -87,14 +105,24 @@ func newRoot(p paths) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
+	describeRemoteFlags(root)
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		if err := refuseRemoteFlags(root); err != nil {
+			return err
+		}
+		return callerOf(cmd.Context()).admit(cmd, args)
+	}
 	root.SetHelpCommand(helpCommand(p.root))
 	return root
 }
 
+// onlyHelp annotates a command that prints its help and does nothing else.
+const onlyHelp = "only-help"
+
 // group returns a command that only has subcommands.
 func group(name, short, long string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: name, Short: short, Long: long, Args: usage(cobra.NoArgs),
+		Use: name, Short: short, Long: long, Args: usage(cobra.NoArgs), Annotations: map[string]string{onlyHelp: "true"},
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(commands...)

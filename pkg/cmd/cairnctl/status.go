@@ -102,6 +102,11 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}
 	fmt.Fprintf(t, "Addresses\t%s\n", addressText(st.Addresses))
+	for _, link := range st.Links {
+		if link.Problem != "" {
+			fmt.Fprintf(t, "Remote\t--node does not reach this machine through %s: %s\n", link.Server, link.Problem)
+		}
+	}
 	if len(st.SilentNameServers) > 0 {
 		fmt.Fprintf(t, "DNS\tno answer from %s, so only the cluster's own names resolve\n", strings.Join(st.SilentNameServers, ", "))
 	}

@@ -1,0 +1,293 @@
+package runner
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/build/binaries"
+)
+
+// brokenKubelet is an argument that the config check accepts and the kubelet refuses.
+const brokenKubelet = "image-gc-high-threshold=200"
+
+// office is a workstation outside a cluster. It has cairnctl as the README builds it, and a kubeconfig for each user.
+type office struct {
+	*fleet
+	home string
+}
+
+// TestNativeRemote looks after a server and two agents that have no ssh. The process node of till-1 has never run.
+func TestNativeRemote(t *testing.T) {
+	lane.Require(t, "native")
+	home := t.TempDir()
+	build := exec.CommandContext(t.Context(), "go", "build", "-o", home, "-tags", strings.Replace(binaries.Tags, "cairnimage ", "", 1), "../../pkg/cmd/cairnctl")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build cairnctl: %v\n%s", err, out)
+	}
+	const url = "https://10.88.0.171:6443"
+	hub, broken := first("hub", "10.88.0.171"), agent("till-1", "10.88.0.172", url)
+	hub.config = strings.Replace(hub.config, "}", ", cluster: {audit: true}}", 1)
+	broken.config = strings.Replace(broken.config, "}", ", cluster: {kubelet_args: ["+brokenKubelet+"]}}", 1)
+	o := office{newFleet(t, hub, broken, agent("till-2", "10.88.0.173", url)), home}
+	o.startAll()
+	waitReady(within(t, 3*time.Minute), t, o.access(within(t, 3*time.Minute), t, "hub"), "hub", "till-2")
+	o.write(t, "ana", does(t, o.machine("hub"), "cairnctl kubeconfig --user ana --group cairn:admins 2>/dev/null"))
+	for _, user := range []string{"view", "operate", "nobody", "local"} {
+		o.write(t, user, o.does(t, "ana", "cairnctl --node hub kubeconfig --user "+user+" 2>/dev/null", "client-key-data"))
+	}
+	does(t, o.machine("hub"), `for level in view operate; do kubectl create clusterrolebinding $level-all --clusterrole cairn:machine-$level --user $level; done
+		kubectl apply -f -`, `apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: one-till}
+rules: [{apiGroups: [remote.cairn-os.io], resources: [nodes/exec], resourceNames: [till-2], verbs: [create, admin]}]`)
+	does(t, o.machine("hub"), "kubectl create clusterrolebinding one-till --clusterrole one-till --user local")
+
+	if !t.Run("mend a node", o.testMend) {
+		return
+	}
+	t.Run("levels", o.testLevels)
+	t.Run("all", o.testAll)
+	t.Run("follow", o.testFollow)
+	t.Run("behind NAT, with its processes down", o.testBehindNAT)
+	t.Run("first ssh key", o.testFirstKey)
+	t.Run("try cuts the link", o.testTry)
+	t.Run("store restore stops the API server", o.testOwnServer)
+	t.Run("audit", o.testAudit)
+	t.Run("removed machine", o.testRemoved)
+}
+
+func (o office) write(t *testing.T, name, text string) {
+	t.Helper()
+	must(t, os.WriteFile(filepath.Join(o.home, name), []byte(text), 0o600))
+}
+
+func (o office) command(ctx context.Context, user, line string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "sh", "-c", line)
+	cmd.Dir, cmd.Env = o.home, []string{"PATH=" + o.home + ":" + os.Getenv("PATH"), "KUBECONFIG=" + user}
+	return cmd
+}
+
+// try runs a line of the shell as user, and returns an error unless its output matches pattern. If the line fails, the output
+// ends with "exit CODE".
+func (o office) try(ctx context.Context, user, line, pattern string) (string, error) {
+	out, err := o.command(ctx, user, "{ "+line+"\n} || echo exit $?").CombinedOutput()
+	if err == nil && !regexp.MustCompile(pattern).Match(out) {
+		err = fmt.Errorf("%s runs %s, which prints\n%s\nwant %s", user, line, out, pattern)
+	}
+	return string(out), err
+}
+
+func (o office) does(t *testing.T, user, line, pattern string) string {
+	t.Helper()
+	out, err := o.try(within(t, 2*time.Minute), user, line, pattern)
+	must(t, err)
+	return out
+}
+
+// shows repeats a line until it prints pattern.
+func (o office) shows(t *testing.T, user, line, pattern string) {
+	t.Helper()
+	must(t, pollSlowly(within(t, 2*time.Minute), line, func(ctx context.Context) error {
+		_, err := o.try(ctx, user, line, pattern)
+		return err
+	}))
+}
+
+// configOf returns the config file that a machine was given, of which head office has a copy.
+func (o office) configOf(t *testing.T, name string) string {
+	t.Helper()
+	return does(t, o.machine(name), "cat /var/lib/cairn/config.yaml") + "\n"
+}
+
+func (o office) testMend(t *testing.T) {
+	o.shows(t, "view", "cairnctl --node till-1 status", `(?s)^Not well.*: node .*cairnctl logs node.*exit 1\n$`)
+	o.shows(t, "view", "cairnctl --node till-1 logs node", `imageGCHighThresholdPercent.* 200`)
+	o.does(t, "view", "cairnctl --node till-1 config show", brokenKubelet)
+
+	mended := strings.Replace(o.configOf(t, "till-1"), brokenKubelet, "image-gc-high-threshold=90", 1)
+	o.write(t, "typo.yaml", mended+"hostnam: a\n")
+	o.does(t, "ana", "cairnctl --node till-1 config apply typo.yaml", `(?s)nothing is changed.*typo.yaml:\d+: hostnam: unknown key.*exit 1`)
+	o.write(t, "till-1.yaml", mended)
+	o.does(t, "ana", "cairnctl --node till-1 config apply till-1.yaml", `(?s)threshold=90.*restart: node.\n$`)
+	o.shows(t, "view", "cairnctl --node till-1 status", `^All is well`)
+
+	o.does(t, "operate", "cairnctl --node till-1 reboot", `^$`)
+	_, _, err := o.machine("till-1").Console().Wait(within(t, time.Minute), regexp.MustCompile(`^till-1 ended: code 3`), 0)
+	must(t, err)
+	again := o.specs["till-1"] // a machine in namespaces gets its file anew at each start
+	again.config = strings.Replace(again.config, "=200", "=90", 1)
+	o.mustStart(again)
+	o.shows(t, "view", "cairnctl --node till-1 status", `^All is well`)
+}
+
+func (o office) testLevels(t *testing.T) {
+	before := o.configOf(t, "hub")
+	for _, user := range []string{"view", "operate"} {
+		for _, line := range []string{
+			"config apply till-1.yaml --reboot", "config confirm", "reset --yes", "poweroff", "stop cairnd", // change
+			"token show server", "kubeconfig --user x --group cairn:admins", "backup --output-file stolen", // read a secret
+			"store verify /etc/shadow", "volumes /etc", "release verify /etc", "release serve /", // read a file
+			"upgrade --source file:///var/tmp", "store snapshot --output-file /etc/x", "install --config http://10.88.0.1/x", // write or run one
+		} {
+			o.does(t, user, "cairnctl --node hub "+line, `^cairnctl: this command line needs the level admin, and you have `+user+` .*\nexit 1\n$`)
+		}
+		o.does(t, user, "cairnctl --node hub logs ../../../var/log/cairn/audit", `^cairnctl: .*no log.*\nexit 1\n$`)
+		o.does(t, user, "cairnctl --node hub help ../../../../etc/passwd", `no help for`)
+		o.does(t, user, "cairnctl --node hub 'version; id'", `unknown command`)
+		o.does(t, user, "cairnctl --node hub --node till-2 poweroff", `--node works only`)
+	}
+	if o.configOf(t, "hub") != before {
+		t.Error("the server's config file has changed")
+	}
+	o.does(t, "view", "ls", `^(?:[^s]\S*\n)+$`) // no backup, and no part of one
+	o.does(t, "view", "cairnctl --node hub restart dns", `needs the level operate`)
+	o.does(t, "operate", "cairnctl --node hub store snapshot", `^Snapshot snapshot-`)
+	o.does(t, "nobody", "cairnctl --node hub status", `(?s)"nobody" cannot create.*cairn:machine-view.*exit 1`)
+	o.does(t, "local", "cairnctl --node till-2 config apply --dry-run", `No setting differs.\n$`)
+	o.does(t, "local", "cairnctl --node hub version", `"local" cannot create`)
+	o.does(t, "ana", "cairnctl --node till-9 version", `no server or agent named "till-9"`)
+	// A stolen agent's certificate grants nothing.
+	shows(t, o.machine("till-2"), "cairnctl --node hub --kubeconfig /run/cairn/node/kubelet-client.kubeconfig version", `"system:node:till-2" cannot create`)
+}
+
+func (o office) testAll(t *testing.T) {
+	o.does(t, "view", "cairnctl --node all version | sort", `^hub: \d\S+\ntill-1: \d\S+\ntill-2: \d\S+\n$`)
+	o.does(t, "view", "cairnctl --node all store status", `(?s)till-2: cairnctl: .*exit [13]\n$`)
+	var all map[string]status.Status
+	must(t, json.Unmarshal([]byte(o.does(t, "view", "cairnctl --node all status -o json 2>/dev/null; true", `^\{`)), &all))
+	for _, name := range []string{"hub", "till-1", "till-2"} {
+		if st := all[name]; st.Hostname != name || len(st.Links) != 1 || st.Links[0].Problem != "" {
+			t.Errorf("the status of %s has the hostname %q and the links %v; want one that is up", name, st.Hostname, st.Links)
+		}
+	}
+	shows(t, o.machine("hub"), "cairnctl --node all version | wc -l", `^3$`) // with the server's own kubeconfig
+	o.write(t, "passphrase", "oven tulip gravel window")
+	o.does(t, "ana", "cairnctl --node hub backup --passphrase-file passphrase --output-file hub.age && cairnctl backup verify hub.age -i passphrase",
+		`(?s)Saved as hub.age.*hub.*[^\d]\n$`)
+}
+
+// testFollow reads a line that is written after the command began, and then interrupts the command.
+func (o office) testFollow(t *testing.T) {
+	follow := o.command(within(t, time.Minute), "view", "exec cairnctl --node till-2 logs cairnd --follow --lines 1")
+	out, err := follow.StdoutPipe()
+	must(t, err)
+	must(t, follow.Start())
+	lines := bufio.NewScanner(out)
+	lines.Scan()
+	o.does(t, "operate", "cairnctl --node till-2 config generations", `in use`)
+	found := false
+	for !found && lines.Scan() {
+		found = strings.Contains(lines.Text(), `user=operate level=operate command="config generations"`)
+	}
+	if !found {
+		t.Error("the followed log lacks the operator's command")
+	}
+	must(t, follow.Process.Signal(os.Interrupt))
+	must(t, follow.Wait())
+	shows(t, o.machine("till-2"), "ps | grep -c 'cairnctl [l]ogs'", `^0$`)
+}
+
+// testBehindNAT has an agent connect from an address that the cluster does not know, and take no connection.
+func (o office) testBehindNAT(t *testing.T) {
+	does(t, o.machine("till-2"), "ip address add 10.88.0.179/32 dev eth0; nft -f -", `table ip shop-router {
+		chain out { type nat hook postrouting priority 0; ip daddr 10.88.0.171 tcp dport 6443 snat to 10.88.0.179; }
+		chain in { type filter hook input priority -50; iifname eth0 ct state new drop; }
+	}`)
+	for _, process := range []string{"node", "containerd", "dns"} {
+		o.does(t, "ana", "cairnctl --node till-2 stop "+process, ` stops\. `)
+	}
+	o.does(t, "operate", "cairnctl --node till-2 restart cairnd", `^cairnd restarts[^\n]*\n$`)
+	o.shows(t, "view", "cairnctl --node hub logs control --lines -1", `machine has a link.*node=till-2 remote=10\.88\.0\.179`)
+	o.shows(t, "view", "cairnctl --node till-2 status", `(?s)containerd +stopped.*node +stopped.*dns +stopped`)
+	does(t, o.machine("till-2"), "nft delete table ip shop-router") // the pod network needs more than a link
+	for _, process := range []string{"containerd", "node", "dns"} {
+		o.does(t, "operate", "cairnctl --node till-2 start "+process, ` starts\. `)
+	}
+	o.shows(t, "view", "cairnctl --node till-2 status", `^All is well`)
+}
+
+// testFirstKey expects the result of a command that restarts cairnd, which runs it.
+func (o office) testFirstKey(t *testing.T) {
+	const banner = "timeout 3 nc 127.0.0.1 22 </dev/null | head -c 7; echo ."
+	m := o.machine("till-1")
+	shows(t, m, banner, `(^|\n)\.$`)
+	o.write(t, "key.yaml", o.configOf(t, "till-1")+"ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t ana]\n")
+	o.does(t, "ana", "cairnctl --node till-1 config apply - < key.yaml", `restart: cairnd.\n$`)
+	shows(t, m, banner+"; cat /root/.ssh/authorized_keys", `(?s)^SSH-2.0.*Zc6t ana`)
+	o.shows(t, "view", "cairnctl --node till-1 status", `sshd +ready`)
+	o.does(t, "ana", "cairnctl --node till-1 config apply till-1.yaml", `restart: cairnd.\n$`)
+	shows(t, m, banner+"; cairnctl status | grep -c ^sshd", `(^|\n)\.\n0$`)
+}
+
+func (o office) testTry(t *testing.T) {
+	good := o.configOf(t, "till-1")
+	o.write(t, "cut.yaml", strings.NewReplacer("10.88.0.172", "10.77.0.172", "gateway: 10.88.", "gateway: 10.77.").Replace(good))
+	o.shows(t, "view", "cairnctl --node till-1 version", `^\d`)
+	// The answer arrives late if the old address is back before the server gives up.
+	o.does(t, "ana", "cairnctl --node till-1 config apply cut.yaml --try 10s", `(?s)10\.77\.0\.172.*comes back in 10s`)
+	_, _, err := o.machine("till-1").Console().Wait(within(t, time.Minute), regexp.MustCompile(`the old one comes back`), 0)
+	must(t, err)
+	o.shows(t, "view", "cairnctl --node till-1 status", `(?s)^All is well.*Config +generation.*10\.88\.0\.172`)
+
+	// A new address that works can be confirmed.
+	o.write(t, "moved.yaml", strings.Replace(good, "10.88.0.172", "10.88.0.174", 1))
+	o.does(t, "ana", "timeout 5 cairnctl --node till-1 config apply moved.yaml --try 5m", `10\.88\.0\.174`)
+	o.shows(t, "view", "timeout 5 cairnctl --node till-1 status", `(?s)ON TRIAL.*10\.88\.0\.174`)
+	o.does(t, "ana", "cairnctl --node till-1 config confirm", `is confirmed`)
+}
+
+// testOwnServer runs a command that stops the API server which carries it. Nobody could start that again from outside.
+func (o office) testOwnServer(t *testing.T) {
+	hub := o.machine("hub")
+	o.does(t, "ana", "cairnctl --node hub store snapshot --output-file /var/tmp/before.db", `Copied to`)
+	does(t, hub, "kubectl create configmap later")
+	o.does(t, "ana", "cairnctl --node hub store restore /var/tmp/before.db --yes", `(?s)Stopping control.*connection was lost.*continues.*exit 3`)
+	o.shows(t, "view", "cairnctl --node hub logs cairnd", `command="store restore" code=0`)
+	shows(t, hub, "kubectl get configmap later", `not found`)
+	o.shows(t, "view", "cairnctl --node all version", `^(\S+: \d\S+\n){3}$`)
+}
+
+func (o office) testAudit(t *testing.T) {
+	var entries []string
+	for line := range strings.Lines(does(t, o.machine("hub"), "grep -E 'remote.cairn-os.io|cairnctl:' /var/log/cairn/audit.log")) {
+		var e struct {
+			RequestURI             string
+			User, ImpersonatedUser struct{ Username string }
+			ResponseStatus         struct{ Code int }
+			Annotations            map[string]string
+		}
+		must(t, json.Unmarshal([]byte(line), &e))
+		request := strings.NewReplacer("/apis/remote.cairn-os.io/v1/nodes/", "", "/exec?arg=", " ", "&arg=", " ").Replace(e.RequestURI)
+		entries = append(entries, fmt.Sprintf("%s (%s) %s: %d %s", e.User.Username, e.Annotations["remote.cairn-os.io/level"], request,
+			e.ResponseStatus.Code, e.Annotations["remote.cairn-os.io/exit-code"]), e.ImpersonatedUser.Username)
+	}
+	for _, want := range []string{
+		"view (view) till-1 status: 200 1", "view (view) till-1 logs node: 200 0", "ana (admin) till-1 config apply -: 200 0",
+		"operate (operate) till-1 reboot: 200 0", "view (view) hub poweroff: 200 1", "nobody () hub status: 403 ",
+		"cairnctl:ana", // what her command did in the API
+	} {
+		if !slices.Contains(entries, want) {
+			t.Errorf("the audit log lacks %q", want)
+		}
+	}
+}
+
+// testRemoved deletes a Node. Its machine must not get the commands for a later one of that name.
+func (o office) testRemoved(t *testing.T) {
+	o.does(t, "ana", "cairnctl --node till-2 stop node", ` stops\. `) // it would join again
+	does(t, o.machine("hub"), "kubectl delete node till-2")
+	o.shows(t, "ana", "cairnctl --node till-2 version", `no server or agent named "till-2"`)
+	shows(t, o.machine("till-2"), "cairnctl status", `Remote +--node does not reach this machine through 10\.88\.0\.171:6443: .*403`)
+}

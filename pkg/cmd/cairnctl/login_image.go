@@ -1,0 +1,25 @@
+//go:build cairnimage && linux
+
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
+	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
+)
+
+// login reads a kubeconfig with a client certificate, by default the server's own. client-go would make the image larger.
+func login(path, context string) (remote.Client, error) {
+	if context != "" {
+		return remote.Client{}, usageError{errors.New("on a Cairn machine --context does not work; choose the context with `kubectl config use-context`")}
+	}
+	client, server, err := nodewatch.Access(cmp.Or(path, os.Getenv("KUBECONFIG"), "/etc/cairn/kubeconfig"), "")
+	if err != nil {
+		return remote.Client{}, fmt.Errorf("%w; use --node on a server or on a workstation", err)
+	}
+	return remote.Client{HTTP: client, Server: server}, nil
+}
