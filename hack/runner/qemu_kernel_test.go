@@ -42,6 +42,11 @@ func TestVMBootDisks(t *testing.T) {
 				power(t, m)
 				expect(t, m, `was grown to the end`, `slot a \(confirmed\)`)
 				shows(t, m, "cat /sys/module/"+tt.driver+"/initstate", "^live$")
+				if tt.name == "NVMe" {
+					shows(t, m, "cairnctl status | grep ^Wear", "^Wear +nvme0n1 has used 0% of its rated life$")
+					return
+				}
+				does(t, m, "! cairnctl status | grep ^Wear")
 			})
 		}
 	}

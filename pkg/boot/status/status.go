@@ -55,6 +55,8 @@ type Status struct {
 	Links []Link `json:"links,omitempty"`
 	// Drivers is nil if no device waits for a driver, and until cairnctl has looked. It does not change the verdict.
 	Drivers *Drivers `json:"drivers,omitempty"`
+	// Wear is nil if no disk tells its wear, and until cairnctl has asked.
+	Wear *Wear `json:"wear,omitempty"`
 }
 
 // Link is cairnd's connection to one server.

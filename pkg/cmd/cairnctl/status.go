@@ -48,6 +48,7 @@ func (n node) judged(ctx context.Context) (status.Status, error) {
 	st.Overlap = n.overlap(st)
 	st.Volumes = n.describeVolumes(ctx)
 	st.Drivers = n.describeDrivers()
+	st.Wear = n.describeWear(ctx)
 	st.Store = <-store
 	st.ServersElsewhere = n.serversElsewhere(st)
 	st.Workloads = n.describeWorkloads(ctx, st)
@@ -85,6 +86,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	}
 	if len(st.WrittenBytes) > 0 {
 		fmt.Fprintf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
+	}
+	if st.Wear != nil {
+		fmt.Fprintf(t, "Wear\t%s\n", strings.Join(st.Wear.Lines(), "\n\t"))
 	}
 	if st.Store != nil {
 		fmt.Fprintf(t, "Store\t%s\n", st.Store.Text)
