@@ -11,6 +11,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node"
+	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
 func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
@@ -33,6 +34,9 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	o.Bequest, _ = cfg.Bequest().Marshal() // without it a successor gets only name and role
 	if m.Role == membership.Agent {
 		o.TLSDir = agentTLS
+	}
+	if m.Role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own {
+		o.StoreSocket = storeapi.Socket
 	}
 	o.ClockFloor = d.floor
 	return o

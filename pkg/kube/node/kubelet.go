@@ -22,9 +22,12 @@ import (
 	kubelettypes "k8s.io/kubernetes/pkg/kubelet/types"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
+	"github.com/cairn-os/cairn/pkg/kube/node/exporter"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
 
 // healthzPort serves the kubelet's health, on the loopback address alone.
@@ -103,14 +106,8 @@ func (n *node) runKubelet(ctx context.Context) error {
 	case <-n.admitted:
 	case <-time.After(patience(&server.KubeletConfiguration)):
 	}
-	legacyregistry.RawMustRegister(dnsMetrics{fmt.Sprintf("http://127.0.0.1:%d/metrics", firewall.DNSMetricsPort)})
+	legacyregistry.RawMustRegister(n.exporter())
 	if err := n.endPodsAtShutdown(ctx, &server.KubeletConfiguration); err != nil {
-		return err
-	}
-	if err := legacyregistry.CustomRegister(newWrittenMetric()); err != nil {
-		return err
-	}
-	if err := legacyregistry.CustomRegister(newBackupMetric(n.Role)); err != nil {
 		return err
 	}
 	deps, err := kubelet.UnsecuredDependencies(ctx, server, feature.DefaultFeatureGate)
@@ -122,6 +119,14 @@ func (n *node) runKubelet(ctx context.Context) error {
 		awaitNames(ctx, n.log, n.client, n.Settings)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)
+}
+
+// exporter returns what adds the machine's metrics to the kubelet's.
+func (n *node) exporter() *exporter.Exporter {
+	return exporter.New(exporter.Options{
+		Root: "/", Server: n.Role == membership.Server, TLSDir: n.TLSDir, Cairnctl: "/usr/bin/cairnctl", Cairnd: machineapi.Path,
+		Store: n.StoreSocket, DNS: fmt.Sprint("127.0.0.1:", firewall.DNSMetricsPort), Log: n.log,
+	})
 }
 
 // kubeletServer returns the kubelet's configuration: upstream's, with the changes for Cairn.

@@ -66,6 +66,7 @@ type Options struct {
 	LogDir       string // of pods
 	StaticPodDir string
 	Containerd   string // its socket
+	StoreSocket  string // the admin socket; empty on a machine without a store of the cluster's own
 	CNIConfDir   string
 	ResolvConf   string
 
