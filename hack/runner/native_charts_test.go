@@ -284,19 +284,26 @@ scrape_configs:
 - {<<: *node, job_name: cadvisor, metrics_path: /metrics/cadvisor}
 `
 
-// testPrometheus runs Debian's Prometheus in a pod.
-func (s chartShop) testPrometheus(t *testing.T) {
-	files := debianFiles(t, "prometheus", "libc6")
-	must(t, hostShell(fmt.Sprintf("cp -a %s /proc/%d/root/data/debian && chmod 755 /proc/%[2]d/root/data/debian", files, s.PID())))
-	does(t, s, "cat > /data/debian/prometheus.yml", prometheusConfig)
+// startPrometheusPod runs the Prometheus of debianFiles on a server, in the namespace monitoring and with its service account prometheus.
+func startPrometheusPod(t *testing.T, m *Native, files, config string) {
+	t.Helper()
+	must(t, hostShell(fmt.Sprintf("cp -a %s /proc/%d/root/data/debian && chmod 755 /proc/%[2]d/root/data/debian", files, m.PID())))
+	does(t, m, "cat > /data/debian/prometheus.yml", config)
 	const lib = "/debian/usr/lib/x86_64-linux-gnu"
-	does(t, s, "kubectl create namespace monitoring && kubectl label namespace monitoring cairn-os.io/kubelet-ca=true pod-security.kubernetes.io/enforce=privileged && "+
-		"kubectl create clusterrole prometheus --verb get,list,watch --resource nodes,nodes/metrics && kubectl -n monitoring create serviceaccount prometheus && "+
-		"kubectl create clusterrolebinding prometheus --clusterrole prometheus --serviceaccount monitoring:prometheus && kubectl -n monitoring apply -f -",
-		`{apiVersion: v1, kind: Pod, metadata: {name: prometheus}, spec: {serviceAccountName: prometheus, containers: [{name: server, image: "cairn.local/hello:1",
+	does(t, m, "kubectl -n monitoring apply -f -",
+		`{apiVersion: v1, kind: Pod, metadata: {name: prometheus}, spec: {serviceAccountName: prometheus, nodeName: `+m.Name()+`,
+  containers: [{name: server, image: "cairn.local/hello:1",
   command: [`+lib+`/ld-linux-x86-64.so.2, --library-path, `+lib+`, /debian/usr/bin/prometheus, --config.file=/debian/prometheus.yml, --storage.tsdb.path=/dev/shm/data],
   volumeMounts: [{name: debian, mountPath: /debian}, {name: ca, mountPath: /kubelet}]}],
   volumes: [{name: debian, hostPath: {path: /data/debian}}, {name: ca, configMap: {name: kubelet-ca.crt}}]}}`)
+}
+
+// testPrometheus runs Debian's Prometheus in a pod.
+func (s chartShop) testPrometheus(t *testing.T) {
+	does(t, s, "kubectl create namespace monitoring && kubectl label namespace monitoring cairn-os.io/kubelet-ca=true pod-security.kubernetes.io/enforce=privileged && "+
+		"kubectl create clusterrole prometheus --verb get,list,watch --resource nodes,nodes/metrics && kubectl -n monitoring create serviceaccount prometheus && "+
+		"kubectl create clusterrolebinding prometheus --clusterrole prometheus --serviceaccount monitoring:prometheus")
+	startPrometheusPod(t, s.Native, debianFiles(t, "prometheus", "libc6"), prometheusConfig)
 	const own = `namespace="monitoring",pod="prometheus"`
 	for _, query := range []string{
 		`container_memory_working_set_bytes{` + own + `,container="server",image!=""} > 1e6`,
