@@ -78,6 +78,11 @@ func (s Status) judge() Verdict {
 	case s.Config != nil && s.Config.ReloadError != "":
 		return Verdict{Problem: "the last change of the configuration failed: " + s.Config.ReloadError, Advice: "Correct that, and run `cairnctl config apply`."}
 	}
+	for _, p := range s.Processes { // after the store and the Node, whose failure is the usual cause
+		if warning := p.Warning(); warning != "" {
+			return Verdict{Problem: p.Name + " warns: " + warning, Advice: fmt.Sprintf("See `cairnctl logs %s`.", p.Name)}
+		}
+	}
 	for _, p := range s.Phases {
 		// The network keeps trying after its phase. What the other phases could not do stays undone.
 		if p.Error != "" && p.Name != "network" {
@@ -116,6 +121,14 @@ func (s Status) judgeInstaller() Verdict {
 		}
 	}
 	return Verdict{Problem: "this system installs Cairn, and is no node", Advice: "See its console, or `cairnctl help install`."}
+}
+
+// Warning returns what a process that is ready reports as wrong, or "". A process clears its message when it no longer waits.
+func (p Process) Warning() string {
+	if p.State != "ready" {
+		return ""
+	}
+	return p.Message
 }
 
 // problem says what is wrong with a process and what to do; "" if nothing is. The states are those of package supervise.

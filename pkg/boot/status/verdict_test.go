@@ -31,6 +31,10 @@ func TestVerdict(t *testing.T) {
 		},
 		"Not well: the store: follower, no quorum. See `cairnctl store status`.": {
 			Store: &Store{Text: "follower, no quorum"}, Node: &Node{Reason: "Unreachable"},
+			Processes: []Process{{Name: "control", State: "ready", Message: "default objects not checked: no quorum"}},
+		},
+		"Not well: control warns: default objects not checked: denied by a webhook. See `cairnctl logs control`.": {
+			Node: node, Processes: []Process{ready("store"), {Name: "control", State: "ready", Message: "default objects not checked: denied by a webhook"}},
 		},
 		"Not well for 5h: no API server answers: i/o timeout. See `cairnctl status` on the servers. " + reconnectAdvice: {
 			UptimeS: 20000, Node: &Node{Reason: "Unreachable", Message: "i/o timeout", LastReadyS: 2000},

@@ -160,6 +160,21 @@ func (healthy) Status() status.Status {
 	return status.Status{UptimeS: 100, Processes: []status.Process{{Name: "node", State: "ready"}, {Name: "cairnd", State: "ready", SinceS: 3}}}
 }
 
+// warning is an init whose processes are all ready, and one of which warns.
+type warning struct{ pid1 }
+
+func (warning) Status() status.Status {
+	return status.Status{Processes: []status.Process{{Name: "control", State: "ready", Message: "default objects not checked"}}}
+}
+
+func TestStatusShowsWarningOfReadyProcess(t *testing.T) {
+	out, _, code := cairnctl(t, serveInit(t, t.TempDir(), warning{}), "status")
+	want := regexp.MustCompile(`(?s)^Not well: control warns: default objects not checked.*WARNING\ncontrol +default objects not checked\n`)
+	if code != exitFailed || !want.MatchString(out) {
+		t.Errorf("exit code %d; want %d and the warning in\n%s", code, exitFailed, out)
+	}
+}
+
 func TestNodeText(t *testing.T) {
 	for want, n := range map[string]*status.Node{
 		"unknown: cairnd does not answer": nil,

@@ -142,6 +142,7 @@ func printStatus(w io.Writer, st status.Status) error {
 		said = true
 		fmt.Fprintf(t, "%s\t%s\n", p.Name, p.Message)
 	}
+	printProcessWarnings(t, st.Processes)
 	fmt.Fprintf(t, "\nPHASE\tAT\tTOOK\tRESULT\n")
 	for _, p := range st.Phases {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", p.Name, p.StartS, p.DurationS, phaseResult(p))
@@ -153,6 +154,16 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "%s\t%s\n", m.AtS, m.Name)
 	}
 	return t.Flush()
+}
+
+func printProcessWarnings(w io.Writer, all []status.Process) {
+	title := "\nPROCESS\tWARNING\n"
+	for _, p := range all {
+		if warning := p.Warning(); warning != "" {
+			fmt.Fprintf(w, "%s%s\t%s\n", title, p.Name, warning)
+			title = ""
+		}
+	}
 }
 
 func nodeText(n *status.Node, uptime status.Seconds) string {

@@ -116,6 +116,9 @@ func (d *dataVersion) await(ctx context.Context) (version string, err error) {
 			d.say("waiting for the store: " + said)
 		}
 	})
+	if err == nil && said != "" {
+		d.say("") // the message of a process that is ready counts as a warning
+	}
 	return version, err
 }
 

@@ -77,7 +77,7 @@ func Run(ctx context.Context, c Config, socket string, log *slog.Logger) (err er
 		return fmt.Errorf("read the current revision: %w", err)
 	}
 	log.Info("store: serving", "datastore", e.String(), "database", e.database, "socket", socket, "revision", rev)
-	c.say("serving " + e.String())
+	c.say("") // the message of a process that is ready counts as a warning
 	if c.Ready != nil {
 		if err := c.Ready(); err != nil {
 			log.Warn("store: notify readiness", "error", err)
