@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
 const mib = 1 << 20
@@ -198,7 +199,7 @@ func (m *machine) startServices(ctx context.Context) error {
 		m.log.Print(err)
 	}
 	s, err := supervise.New(supervise.Options{
-		Reaper: m.commands.reaper, Cgroup: tree, LogDir: "/run/cairn/log", NotifyDir: "/run/cairn/notify",
+		Reaper: m.commands.reaper, Cgroup: tree, LogDir: logfile.Dir, NotifyDir: "/run/cairn/notify",
 		Env: m.commands.env, Logf: m.log.Printf, Since: m.opt.Since, OnChange: m.serviceChanged,
 	}, table)
 	if err != nil {

@@ -75,6 +75,12 @@ func (m *machine) shutdownPhases(action power.Action) []sequence.Phase {
 			m.network.stop()
 			return nil
 		}},
+		{Name: "keep logs", Policy: sequence.Report, Timeout: keepTimeout, Run: func(ctx context.Context) error {
+			if !m.canKeepLogs() {
+				return nil
+			}
+			return m.keepLogs(ctx, action.String())
+		}},
 		{Name: "sync", Policy: sequence.Report, Timeout: 60 * time.Second, Run: func(context.Context) error {
 			unix.Sync()
 			return nil

@@ -92,6 +92,9 @@ const idleGCPercent = 25
 func Run(ctx context.Context, opt Options) (power.Action, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	if err := copyToFile(opt.Log); err != nil {
+		opt.Log.Print(err)
+	}
 	r, err := reaper.New()
 	if err != nil {
 		return power.None, err
@@ -104,7 +107,9 @@ func Run(ctx context.Context, opt Options) (power.Action, error) {
 	if err := m.boot(booting); err != nil {
 		m.slot.stopDeadline()
 		if !m.slot.overdue() {
-			return power.None, m.slot.failed(err)
+			err = m.slot.failed(err)
+			guard.Within(keepTimeout, m.log.Printf, "keep logs", func() error { return m.keepLogsOfFailedTrial(ctx) })
+			return power.None, err
 		}
 		m.log.Print(m.slot.failed(interrupted(err))) // no emergency screen: the old version shall be back soon
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -37,6 +38,16 @@ type output struct {
 func openOutput(path string, max int64, logf func(string, ...any)) (*output, error) {
 	o := &output{path: path, max: max, logf: logf}
 	return o, o.open()
+}
+
+// OpenLog opens a log like that of a service for a program that is none, such as init itself. Its writes never fail: it
+// reports the first failure to logf. Only one goroutine at a time may write to it.
+func OpenLog(dir, name string, logf func(format string, args ...any)) (io.Writer, error) {
+	o, err := openOutput(filepath.Join(dir, name+".log"), defaultLogSize, logf)
+	if err != nil {
+		return nil, err
+	}
+	return o.stream(), nil
 }
 
 func (o *output) open() error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/config/redact"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
 
@@ -31,6 +32,7 @@ func clusterStatusCommand(n node) *cobra.Command {
 		Args:    usage(cobra.NoArgs),
 	}, func(ctx context.Context, _ []string) (controlapi.Cluster, error) {
 		s, err := askControl(ctx, n, (*controlapi.Client).Cluster)
+		s.Workloads.Redact((&redact.Redactor{Root: n.root}).String)
 		if wrong := clusterProblems(s); err == nil && len(wrong) > 0 {
 			err = finding{fmt.Errorf("look at the cluster: %s", strings.Join(wrong, "; "))}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/config/redact"
 )
 
 func statusCommand(n node) *cobra.Command {
@@ -53,6 +54,7 @@ func (n node) judged(ctx context.Context) (status.Status, error) {
 	st.ServersElsewhere = n.serversElsewhere(st)
 	st.Workloads = n.describeWorkloads(ctx, st)
 	st.SilentNameServers = <-silent
+	st.Redact((&redact.Redactor{Root: n.root}).String)
 	verdict := st.Judge()
 	st.Verdict = &verdict
 	return st, nil

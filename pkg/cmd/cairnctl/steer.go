@@ -9,25 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
-	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
-
-func logsCommand(n node) *cobra.Command {
-	var opt logfile.Options
-	cmd := &cobra.Command{
-		Use:               "logs PROCESS",
-		Short:             "Print the log of a process",
-		Example:           "  cairnctl logs control\n  cairnctl logs node --follow --lines 20",
-		Args:              usage(cobra.ExactArgs(1)),
-		ValidArgsFunction: completeArgument(n.processNames),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return n.logs(cmd.Context(), cmd.OutOrStdout(), args[0], opt)
-		},
-	}
-	cmd.Flags().BoolVarP(&opt.Follow, "follow", "f", false, "keep printing new lines")
-	cmd.Flags().IntVarP(&opt.Lines, "lines", "n", 100, "start with the last `N` lines; -1 for all")
-	return cmd
-}
 
 func processCommand(n node, verb string) *cobra.Command {
 	help := map[string][2]string{

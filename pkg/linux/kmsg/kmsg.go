@@ -1,4 +1,4 @@
-// Package kmsg writes to the kernel log. The console shows that log, and pstore keeps its end after a crash.
+// Package kmsg reads and writes the kernel log. The console shows that log, and pstore keeps its end after a crash.
 //
 // One write is one record of at most LineMax bytes. Reference: Documentation/ABI/testing/dev-kmsg.
 package kmsg

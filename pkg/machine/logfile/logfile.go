@@ -1,4 +1,5 @@
 // Package logfile reads the bounded logs that the supervisor writes: the newest lines of a process, and what follows.
+// It also reads the kernel's log, and keeps the end of each log over a restart.
 package logfile
 
 import (
