@@ -57,6 +57,20 @@ type Status struct {
 	Drivers *Drivers `json:"drivers,omitempty"`
 	// Wear is nil if no disk tells its wear, and until cairnctl has asked.
 	Wear *Wear `json:"wear,omitempty"`
+	// Hardware is zero until cairnctl has looked. It does not change the verdict.
+	Hardware Hardware `json:"hardware,omitzero"`
+}
+
+// Hardware is the machine's serial number, its temperature, and its free disk and memory. What the machine does not tell is zero.
+type Hardware struct {
+	Serial       string   `json:"serial,omitempty"`
+	TemperatureC *float64 `json:"temperature_c,omitempty"` // of the hottest sensor
+	// DiskBytes is the size of the data partition, and DiskFreeBytes what pods can still use of it.
+	DiskBytes     int64 `json:"disk_bytes"`
+	DiskFreeBytes int64 `json:"disk_free_bytes"`
+	// MemoryFreeBytes is what programs can take without swapping. It includes caches.
+	MemoryBytes     int64 `json:"memory_bytes"`
+	MemoryFreeBytes int64 `json:"memory_free_bytes"`
 }
 
 // Link is cairnd's connection to one server.

@@ -96,6 +96,11 @@ func cairnctl(t *testing.T, p paths, args ...string) (stdout, stderr string, cod
 
 func TestStatus(t *testing.T) {
 	p, _ := world(t)
+	p.root = t.TempDir()
+	plant(t, p.root, map[string]string{
+		"/proc/meminfo": "MemTotal: 2097152 kB\nMemAvailable: 524288 kB\n", "/sys/class/dmi/id/product_serial": "PF25\n",
+		"/sys/class/thermal/thermal_zone0/temp": "54200\n",
+	})
 	out, errs, code := cairnctl(t, p, "status")
 	if code != exitFailed || errs != "" {
 		t.Fatalf("exit code %d, %q", code, errs)
@@ -111,7 +116,9 @@ func TestStatus(t *testing.T) {
 		t.Errorf("verdict %+v; want the process that ended", got.Verdict)
 	}
 	got.Verdict = nil
-	if diff := cmp.Diff(example(), got); diff != "" {
+	want := example()
+	want.Hardware = status.Hardware{Serial: "PF25", TemperatureC: new(54.2), MemoryBytes: 2 << 30, MemoryFreeBytes: 512 << 20}
+	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("JSON (-want +got):\n%s", diff)
 	}
 	golden(t, "status.json", out)

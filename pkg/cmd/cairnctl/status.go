@@ -16,6 +16,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/redact"
+	"github.com/cairn-os/cairn/pkg/machine/hardware"
 )
 
 func statusCommand(n node) *cobra.Command {
@@ -50,6 +51,7 @@ func (n node) judged(ctx context.Context) (status.Status, error) {
 	st.Volumes = n.describeVolumes(ctx)
 	st.Drivers = n.describeDrivers()
 	st.Wear = n.describeWear(ctx)
+	st.Hardware = hardware.Read(n.root)
 	st.Store = <-store
 	st.ServersElsewhere = n.serversElsewhere(st)
 	st.Workloads = n.describeWorkloads(ctx, st)
@@ -69,8 +71,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS)
 	if st.Board != nil {
-		fmt.Fprintf(t, "Board\t%s%s\n", st.Board.Model, after(", serial number ", st.Board.Serial))
+		fmt.Fprintf(t, "Board\t%s\n", st.Board.Model)
 	}
+	printHardware(t, st.Hardware)
 	if st.Role != "" {
 		fmt.Fprintf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
 	}
@@ -156,6 +159,32 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "%s\t%s\n", m.AtS, m.Name)
 	}
 	return t.Flush()
+}
+
+// printHardware prints the rows that the machine has a value for.
+func printHardware(w io.Writer, h status.Hardware) {
+	if h.Serial != "" {
+		fmt.Fprintf(w, "Serial\t%s\n", h.Serial)
+	}
+	if h.DiskBytes > 0 {
+		fmt.Fprintf(w, "Disk\t%s\n", freeText(h.DiskFreeBytes, h.DiskBytes))
+	}
+	if h.MemoryBytes > 0 {
+		fmt.Fprintf(w, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
+	}
+	if h.TemperatureC != nil {
+		fmt.Fprintf(w, "Temperature\t%.0f °C\n", *h.TemperatureC)
+	}
+}
+
+func freeText(free, total int64) string {
+	size := func(n int64) string {
+		if n < 1<<30 {
+			return fmt.Sprintf("%d MiB", n>>20)
+		}
+		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
+	}
+	return fmt.Sprintf("%s free of %s (%d%%)", size(free), size(total), 100*free/total)
 }
 
 func printProcessWarnings(w io.Writer, all []status.Process) {

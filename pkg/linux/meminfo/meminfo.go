@@ -2,7 +2,6 @@
 package meminfo
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -20,16 +19,22 @@ func Total() (int64, error) {
 }
 
 // Available returns how many bytes programs can take without swapping: MemAvailable of proc_meminfo(5).
-func Available() (int64, error) {
-	text, err := os.ReadFile("/proc/meminfo")
+func Available() (int64, error) { return Field(Path, "MemAvailable") }
+
+// Path is the kernel's file with the use of memory.
+const Path = "/proc/meminfo"
+
+// Field returns one size in bytes from the file at path, which is Path on a machine.
+func Field(path, name string) (int64, error) {
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(text)) {
 		var kib int64
-		if _, err := fmt.Sscanf(line, "MemAvailable: %d kB", &kib); err == nil {
+		if _, err := fmt.Sscanf(line, name+": %d kB", &kib); err == nil {
 			return kib << 10, nil
 		}
 	}
-	return 0, errors.New("/proc/meminfo has no MemAvailable")
+	return 0, fmt.Errorf("%s has no %s", path, name)
 }
