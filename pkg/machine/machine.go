@@ -161,6 +161,7 @@ func (m *Machine) Run(ctx context.Context) error {
 		}
 	}
 	if m.opt.Kubeconfig != "" {
+		wg.Go(func() { m.reportVerdict(ctx) })
 		wg.Go(func() {
 			nodewatch.Watch(ctx, nodewatch.Options{
 				Kubeconfig: m.opt.Kubeconfig, Node: m.opt.Node,

@@ -9,7 +9,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
 	"github.com/cairn-os/cairn/pkg/machine/healthwatch"
 	"github.com/cairn-os/cairn/pkg/upgrade/health"
-	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
 
 // healthFile outlives a restart for the machine's health.
@@ -56,17 +55,6 @@ func (u *upgrades) healthSeen() *status.Health {
 
 // Restart implements healthwatch.Machine.
 func (w watched) Restart(ctx context.Context, why string) error { return w.manager.Restart(ctx, why) }
-
-// Report implements healthwatch.Machine.
-func (w watched) Report(ctx context.Context, c ownnode.Condition) error {
-	switch {
-	case w.opt.Kubeconfig == "":
-		return nil
-	case !c.Holds:
-		return w.ownNode().Clear(ctx, c)
-	}
-	return w.ownNode().Report(ctx, c)
-}
 
 // Duty implements healthwatch.Machine.
 func (w watched) Duty(ctx context.Context) healthwatch.Duty {

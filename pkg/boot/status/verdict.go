@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// UnhealthyCondition is the type of the Node's condition that holds while the machine's own verdict is bad.
+const UnhealthyCondition = "MachineUnhealthy"
+
 // Verdict says whether all is well, or what is wrong first.
 type Verdict struct {
 	Well    bool    `json:"well"`

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/redact"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
@@ -27,7 +28,8 @@ func clusterStatusCommand(n node) *cobra.Command {
 	return show(&cobra.Command{
 		Use: "status", Short: "Show servers, nodes, store, certificates, the newest snapshot and failing workloads",
 		Long: "Show servers, nodes, store, certificates and the newest snapshot as this server sees them, and the progress of a\n" +
-			"replacement of the authorities. The exit code is 1 if somebody should look at the cluster.",
+			"replacement of the authorities. Each node has its release, its architecture and its machine's own verdict.\n" +
+			"The exit code is 1 if somebody should look at the cluster.",
 		Example: "  cairnctl cluster status\n  cairnctl cluster status --output json | jq '.servers[] | select(.reachable | not)'",
 		Args:    usage(cobra.NoArgs),
 	}, func(ctx context.Context, _ []string) (controlapi.Cluster, error) {
@@ -51,6 +53,8 @@ func clusterProblems(s controlapi.Cluster) []string {
 	for _, k := range s.Nodes {
 		if !k.Ready {
 			wrong = append(wrong, "node "+k.Name+" is not Ready")
+		} else if !k.Verdict.Well {
+			wrong = append(wrong, "machine "+k.Name+" is unhealthy")
 		}
 	}
 	if len(s.Store.Members) > 0 && !s.Store.Quorum {
@@ -97,11 +101,7 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 	for _, m := range s.Store.Members {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.Name, m.Role, dash(m.Leader, "yes"), yes(m.Online))
 	}
-	fmt.Fprint(t, "\nNODE\tROLES\tREADY\tKUBELET\tRELEASE\tADDRESSES\tAGE\n")
-	for _, k := range s.Nodes {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.Name, dash(len(k.Roles) > 0, strings.Join(k.Roles, ",")), yes(k.Ready),
-			k.Kubelet, dash(k.Version != "", k.Version), strings.Join(k.Addresses, ","), span(k.Age))
-	}
+	printNodes(t, s.Nodes)
 	for i, c := range s.Certificates {
 		if c.Left > soon {
 			break
@@ -119,6 +119,22 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 		fmt.Fprintf(t, "%s\n", p)
 	}
 	return t.Flush()
+}
+
+// printNodes prints the table of the nodes, and then what is wrong with each.
+func printNodes(w io.Writer, nodes []controlapi.Node) {
+	var unhealthy []status.Finding
+	fmt.Fprint(w, "\nNODE\tROLES\tREADY\tVERDICT\tKUBELET\tRELEASE\tARCH\tADDRESSES\tAGE\n")
+	for _, k := range nodes {
+		verdict := "healthy"
+		if !k.Verdict.Well {
+			verdict = "unhealthy"
+			unhealthy = append(unhealthy, status.Finding{Object: k.Name, Text: k.Verdict.Problem})
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.Name, dash(len(k.Roles) > 0, strings.Join(k.Roles, ",")), yes(k.Ready), verdict,
+			k.Kubelet, dash(k.Version != "", k.Version), dash(k.Architecture != "", k.Architecture), strings.Join(k.Addresses, ","), span(k.Age))
+	}
+	printFindings(w, "UNHEALTHY MACHINES", unhealthy)
 }
 
 func serverName(v controlapi.Server) string {

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cairn-os/cairn/pkg/boot/reset"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	storeadmin "github.com/cairn-os/cairn/pkg/store/storeapi"
 )
@@ -121,8 +122,8 @@ func TestKubeconfig(t *testing.T) {
 func goodCluster() controlapi.Cluster {
 	return controlapi.Cluster{
 		Nodes: []controlapi.Node{
-			{Name: "shop-1", Roles: []string{"control-plane"}, Ready: true, Kubelet: "v1.36.4", Version: "Cairn 1", Addresses: []string{"10.0.0.1"}, Age: 50 * time.Hour},
-			{Name: "till-1", Ready: true, Kubelet: "v1.36.4", Version: "Cairn 1", Addresses: []string{"10.0.0.7"}, Age: 90 * time.Second},
+			{Name: "shop-1", Roles: []string{"control-plane"}, Ready: true, Verdict: status.Verdict{Well: true}, Kubelet: "v1.36.4", Version: "Cairn 1", Architecture: "arm64", Addresses: []string{"10.0.0.1"}, Age: 50 * time.Hour},
+			{Name: "till-1", Ready: true, Verdict: status.Verdict{Well: true}, Kubelet: "v1.36.4", Version: "Cairn 1", Architecture: "arm64", Addresses: []string{"10.0.0.7"}, Age: 90 * time.Second},
 		},
 		Servers:      []controlapi.Server{{Name: "shop-1", Address: "10.0.0.1:6443", Reachable: true, Version: "v1.36.4", Leader: true}},
 		Store:        storeadmin.Status{ID: 1, Leader: 1, Quorum: true, Members: []storeadmin.Member{{ID: 1, Name: "shop-1", Role: "voter", Leader: true, Online: true}}},
@@ -138,9 +139,10 @@ func TestClusterStatus(t *testing.T) {
 		code   int
 		want   []string
 	}{
-		{"sound", func(*controlapi.Cluster) {}, exitOK, []string{"Quorum        yes, 1 of 1 voters online", "Controllers   on shop-1", "the first (apiserver of shop-1) ends in 300d1h", "till-1  -              yes    v1.36.4  Cairn 1  10.0.0.7   1m30s"}},
+		{"sound", func(*controlapi.Cluster) {}, exitOK, []string{"Quorum        yes, 1 of 1 voters online", "Controllers   on shop-1", "the first (apiserver of shop-1) ends in 300d1h", "till-1  -              yes    healthy  v1.36.4  Cairn 1  arm64  10.0.0.7   1m30s"}},
 		{"server gone", func(c *controlapi.Cluster) { c.Servers[0].Reachable, c.Servers[0].Problem = false, "no answer" }, exitFailed, []string{"no: no answer", "server shop-1 is out of reach"}},
 		{"node gone", func(c *controlapi.Cluster) { c.Nodes[1].Ready = false }, exitFailed, []string{"node till-1 is not Ready"}},
+		{"machine unhealthy", func(c *controlapi.Cluster) { c.Nodes[1].Verdict = status.Verdict{Problem: "dns ended\x1b[2J"} }, exitFailed, []string{"yes    unhealthy", "UNHEALTHY MACHINES\ntill-1: dns ended [2J.\n", "machine till-1 is unhealthy"}},
 		{"quorum lost", func(c *controlapi.Cluster) { c.Store.Quorum = false }, exitFailed, []string{"the store has no quorum"}},
 		{"certificate ends soon", func(c *controlapi.Cluster) { c.Certificates[0].Left = 36 * time.Hour }, exitOK, []string{"apiserver    shop-1  1d12h"}},
 		{"certificate has ended", func(c *controlapi.Cluster) { c.Certificates[0].Left = -time.Hour }, exitFailed, []string{"apiserver    shop-1  -1h", "certificate apiserver of shop-1 has expired"}},

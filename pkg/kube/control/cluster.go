@@ -108,7 +108,7 @@ func (v *clusterView) workloads(ctx context.Context) status.Workloads {
 func (v *clusterView) describe(n *corev1.Node) controlapi.Node {
 	node := controlapi.Node{
 		Name: n.Name, Version: n.Status.NodeInfo.OSImage, Kubelet: n.Status.NodeInfo.KubeletVersion,
-		Age: v.now().Sub(n.CreationTimestamp.Time).Round(time.Second),
+		Architecture: n.Status.NodeInfo.Architecture, Age: v.now().Sub(n.CreationTimestamp.Time).Round(time.Second),
 	}
 	for label := range n.Labels {
 		if role, ok := strings.CutPrefix(label, roleLabel); ok {
@@ -121,12 +121,26 @@ func (v *clusterView) describe(n *corev1.Node) controlapi.Node {
 			node.Ready = condition.Status == corev1.ConditionTrue
 		}
 	}
+	node.Verdict = verdictOf(n, node.Ready)
 	for _, a := range n.Status.Addresses {
 		if a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP {
 			node.Addresses = append(node.Addresses, a.Address)
 		}
 	}
 	return node
+}
+
+// verdictOf returns what the machine has reported of itself. One that is off or cut off reports nothing, but is not Ready either.
+func verdictOf(n *corev1.Node, ready bool) status.Verdict {
+	for _, c := range n.Status.Conditions {
+		if c.Type == status.UnhealthyCondition && c.Status == corev1.ConditionTrue {
+			return status.Verdict{Problem: strings.TrimRight(c.Message, ".")}
+		}
+	}
+	if !ready {
+		return status.Verdict{Problem: "the Node is not Ready"}
+	}
+	return status.Verdict{Well: true}
 }
 
 // announced returns the host and port of all apiservers that the Service default/kubernetes lists.

@@ -89,6 +89,10 @@ type Node struct {
 	Kubelet   string        `json:"kubelet"`
 	Addresses []string      `json:"addresses,omitempty"`
 	Age       time.Duration `json:"ageNanoseconds"` // since it registered
+	// Architecture is Go's name for it: amd64, arm64 or arm.
+	Architecture string `json:"architecture"`
+	// Verdict is the machine's own, without its workloads. It is bad while the Node is not Ready.
+	Verdict status.Verdict `json:"verdict"`
 }
 
 // Server is a machine with an API server: one that the Service default/kubernetes lists, or whose node has the role.

@@ -1,5 +1,6 @@
 // Package healthwatch watches the health of a machine whose release is confirmed. It makes the same checks as the judge of a
 // trial, but never changes the slot: it raises an alarm, and restarts the machine at most once, as health.Watch decides.
+// A failing check is a part of the verdict, which package verdictwatch reports to the cluster.
 package healthwatch
 
 import (
@@ -16,14 +17,10 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/upgrade/health"
-	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
 
 // interval is the time from one look to the next.
 const interval = time.Minute
-
-// ConditionType is that of the Node's condition.
-const ConditionType = "MachineUnhealthy"
 
 // Duty says what may be done now.
 type Duty string
@@ -46,8 +43,6 @@ type Machine interface {
 	Announce(ctx context.Context, line string)
 	// Restart restarts the machine in order, and returns when that has begun.
 	Restart(ctx context.Context, why string) error
-	// Report makes the Node say c, if there is one.
-	Report(ctx context.Context, c ownnode.Condition) error
 }
 
 // Options are what a Watcher works with.
@@ -67,9 +62,7 @@ type kept struct {
 // Watcher looks. Status may be called at any time.
 type Watcher struct {
 	o    Options
-	seen bool              // there was a look before
-	told ownnode.Condition // what the cluster knows
-	want ownnode.Condition // and what it should
+	seen bool // there was a look before
 
 	mu     sync.Mutex // guards all below
 	now    kept
@@ -153,7 +146,7 @@ func (w *Watcher) step(ctx context.Context) error {
 	}
 	w.seen = true
 	w.keep(now, h)
-	return errors.Join(w.act(ctx, action, text), w.tell(ctx, sight, text))
+	return w.act(ctx, action, text)
 }
 
 func (w *Watcher) keep(now kept, h *status.Health) {
@@ -183,24 +176,5 @@ func (w *Watcher) act(ctx context.Context, action health.Action, text string) er
 		w.o.Machine.Announce(ctx, "this machine is still not healthy and restarts once: "+text)
 		return w.o.Machine.Restart(ctx, "not healthy: "+text)
 	}
-	return nil
-}
-
-// tell brings the alarm, and its end, to the cluster; what cannot be told now is told after a later look. What an earlier
-// boot has told is taken back when the machine is well.
-func (w *Watcher) tell(ctx context.Context, s health.Sight, text string) error {
-	switch {
-	case w.now.Alarmed() && !s.Healthy && !w.want.Holds:
-		w.want = ownnode.Condition{Type: ConditionType, Holds: true, Reason: "ChecksFail", Message: text}
-	case !w.now.Alarmed() && s.Healthy:
-		w.want = ownnode.Condition{Type: ConditionType, Reason: "MachineHealthy", Message: "all checks pass"}
-	}
-	if w.want == w.told || w.want.Holds && s.Healthy { // the last: it passed before it could be told
-		return nil
-	}
-	if err := w.o.Machine.Report(ctx, w.want); err != nil {
-		return fmt.Errorf("tell the cluster: %w", err)
-	}
-	w.told = w.want
 	return nil
 }

@@ -2,7 +2,6 @@ package healthwatch
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -13,18 +12,17 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cairn-os/cairn/pkg/upgrade/health"
-	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
 
 // shop is a machine whose kubelet may be down. Its log says at which minute since power-on what happened.
 type shop struct {
-	t    *testing.T
-	path string
-	down bool
-	duty Duty
-	deaf bool // the cluster does not answer
-	up   time.Duration
-	log  []string
+	t     *testing.T
+	path  string
+	down  bool
+	duty  Duty
+	fails bool // errors are expected
+	up    time.Duration
+	log   []string
 }
 
 func (s *shop) say(format string, args ...any) {
@@ -46,14 +44,6 @@ func (s *shop) Restart(context.Context, string) error {
 	return nil
 }
 
-func (s *shop) Report(_ context.Context, c ownnode.Condition) error {
-	if s.deaf {
-		return errors.New("no answer")
-	}
-	s.say("%s=%v", c.Type, c.Holds)
-	return nil
-}
-
 // boot starts the machine.
 func (s *shop) boot() *Watcher {
 	s.t.Helper()
@@ -70,7 +60,7 @@ func (s *shop) boot() *Watcher {
 
 func (s *shop) pass(w *Watcher, d time.Duration) {
 	for end := s.up + d; s.up < end; s.up += time.Minute {
-		if err := w.step(s.t.Context()); err != nil && !s.deaf {
+		if err := w.step(s.t.Context()); err != nil && !s.fails {
 			s.t.Fatal(err)
 		}
 	}
@@ -85,10 +75,8 @@ func TestOneRestart(t *testing.T) {
 	s := newShop(t)
 	w := s.boot()
 	s.pass(w, 10*time.Minute)
-	s.down, s.deaf = true, true
-	s.pass(w, 10*time.Minute)
-	s.deaf = false
-	s.pass(w, 11*time.Minute)
+	s.down = true
+	s.pass(w, 21*time.Minute)
 	w = s.boot()
 	s.pass(w, 3*time.Hour)
 	if h := w.Status(); h == nil || h.Healthy || !h.Alarmed || !h.Restarted || h.Text != "node: NotReady" {
@@ -97,11 +85,10 @@ func TestOneRestart(t *testing.T) {
 	s.down = false
 	s.pass(w, 5*time.Minute)
 	want := []string{
-		"0: MachineUnhealthy=false",
-		"15: ALARM: this machine is not healthy: node: NotReady", "20: MachineUnhealthy=true",
+		"15: ALARM: this machine is not healthy: node: NotReady",
 		"30: this machine is still not healthy and restarts once: node: NotReady", "30: restart",
-		"5: ALARM: this machine is not healthy: node: NotReady", "5: MachineUnhealthy=true",
-		"182: this machine is healthy again", "182: MachineUnhealthy=false",
+		"5: ALARM: this machine is not healthy: node: NotReady",
+		"182: this machine is healthy again",
 	}
 	if diff := cmp.Diff(want, s.log); diff != "" {
 		t.Errorf("what happened (-want +got):\n%s", diff)
@@ -124,7 +111,7 @@ func TestNoRestart(t *testing.T) {
 		s.down = true
 		change(s)
 		w := s.boot()
-		s.deaf = true // errors are expected
+		s.fails = true
 		s.pass(w, 2*time.Hour)
 		if len(s.log) > 1 { // the alarm
 			t.Errorf("%s: %q", name, s.log)

@@ -93,6 +93,11 @@ func parseKubeconfig(data []byte, dir string) (endpoint, error) {
 	if err != nil {
 		return endpoint{}, err
 	}
+	return newEndpoint(c, u, dir)
+}
+
+// newEndpoint reads the certificates of c and u, whose paths are relative to dir.
+func newEndpoint(c cluster, u user, dir string) (endpoint, error) {
 	server, err := url.Parse(c.Server)
 	if err != nil || server.Scheme != "https" || server.Host == "" {
 		return endpoint{}, fmt.Errorf("server %q is no https URL", c.Server)

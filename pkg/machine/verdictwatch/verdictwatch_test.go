@@ -1,0 +1,104 @@
+package verdictwatch
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
+)
+
+// api is an API server with one Node. It notes at which look the condition changed.
+type api struct {
+	mu       sync.Mutex
+	node     string
+	away     bool
+	look     int
+	requests int
+	changes  []string
+}
+
+func (a *api) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.requests++
+	switch {
+	case a.away:
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case r.Method == http.MethodGet:
+		io.WriteString(w, a.node)
+	case r.Method == http.MethodPatch:
+		body, _ := io.ReadAll(r.Body)
+		var node struct {
+			Status struct {
+				Conditions []struct{ Type, Status, Message string }
+			}
+		}
+		json.Unmarshal(body, &node)
+		c := node.Status.Conditions[0]
+		a.node, a.changes = string(body), append(a.changes, fmt.Sprintf("%d: %s=%s %s", a.look, c.Type, c.Status, c.Message))
+	}
+}
+
+func TestWatcher(t *testing.T) {
+	a := &api{node: "{}"}
+	server := httptest.NewServer(a)
+	defer server.Close()
+	var problem string
+	boot := func() *Watcher {
+		return &Watcher{
+			Verdict: func(context.Context) (status.Verdict, bool) {
+				return status.Verdict{Well: problem == "", Problem: problem, Advice: "Look."}, problem != "booting"
+			},
+			Mask: strings.NewReplacer("hunter2", "(secret)").Replace,
+			Node: ownnode.Client{Name: "till-1", Access: func() (*http.Client, *url.URL, error) {
+				address, err := url.Parse(server.URL)
+				return server.Client(), address, err
+			}},
+		}
+	}
+	w := boot()
+	pass := func(looks int, now string, away bool) {
+		problem = now
+		for range looks {
+			a.mu.Lock()
+			a.look, a.away = a.look+1, away
+			a.mu.Unlock()
+			if err := w.look(t.Context()); err != nil && !away {
+				t.Fatal(err)
+			}
+		}
+	}
+	pass(5, "booting", false)
+	pass(3, "", false)
+	pass(1, "a moment", false)
+	pass(1, "", false)
+	if a.requests != 1 {
+		t.Errorf("a healthy machine made %d requests; want 1", a.requests)
+	}
+	pass(10, "dns ended: hunter2", false) // looks 11 to 20
+	pass(30, "dns is starting", false)
+	pass(2, "", true) // 51 and 52
+	pass(1, "", false)
+	pass(5, "node ended", true) // 54 to 58
+	pass(1, "node ended", false)
+	w = boot()
+	pass(1, "", false)
+	want := []string{
+		"12: MachineUnhealthy=True dns ended: (secret). Look.", "42: MachineUnhealthy=True dns is starting. Look.",
+		"53: MachineUnhealthy=False all checks pass", "59: MachineUnhealthy=True node ended. Look.", "60: MachineUnhealthy=False all checks pass",
+	}
+	if diff := cmp.Diff(want, a.changes); diff != "" {
+		t.Errorf("changes of the Node (-want +got):\n%s", diff)
+	}
+}
