@@ -130,6 +130,11 @@ func (o office) testMend(t *testing.T) {
 	again.config = strings.Replace(again.config, "=200", "=90", 1)
 	o.mustStart(again)
 	o.shows(t, "view", "cairnctl --node till-1 status", `^All is well`)
+	o.does(t, "view", "cairnctl --node till-1 logs node --previous --lines -1", `^Kept by .* reboot at `)
+	o.does(t, "view", "cairnctl --node till-1 support", `Saved as cairn-support-till-1-\w+\.tar\.gz\.\n$`)
+	o.does(t, "view", "tar -xzf cairn-support-*.tar.gz && cat cairn-support-*/status.txt cairn-support-*/config/show.txt",
+		`(?s)Host +till-1,.*image-gc-high-threshold=90`)
+	o.does(t, "view", "grep -r "+agentToken+" cairn-support-*/", `^exit 1\n$`)
 }
 
 func (o office) testLevels(t *testing.T) {
@@ -275,7 +280,8 @@ func (o office) testAudit(t *testing.T) {
 	}
 	for _, want := range []string{
 		"view (view) till-1 status: 200 1", "view (view) till-1 logs node: 200 0", "ana (admin) till-1 config apply -: 200 0",
-		"operate (operate) till-1 reboot: 200 0", "view (view) hub poweroff: 200 1", "nobody () hub status: 403 ",
+		"operate (operate) till-1 reboot: 200 0", "view (view) till-1 support --file%3D-: 200 0",
+		"view (view) hub poweroff: 200 1", "nobody () hub status: 403 ",
 		"cairnctl:ana", // what her command did in the API
 	} {
 		if !slices.Contains(entries, want) {

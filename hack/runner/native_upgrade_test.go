@@ -288,6 +288,8 @@ func TestNativeTrialWithoutQuorum(t *testing.T) {
 	if st.Last.Verdict != history.RolledBack || st.Last.Reason != history.Health || !slices.ContainsFunc(st.Last.Evidence, noQuorum) {
 		t.Errorf("kept: %+v; want a rollback because the store had no quorum", st.Last)
 	}
+	matches(t, "the logs of the failed trial", f.run(ctx, t, "shop-2", "cairnctl logs init --previous 2>&1"),
+		`Kept by Cairn `+nextVersion+`, slot b \(trial\)`, `shutting down: reboot`)
 	if len(st.Held) != 1 || st.Held[0].Version != nextVersion {
 		t.Errorf("in quarantine: %+v; want %s", st.Held, nextVersion)
 	}

@@ -203,6 +203,8 @@ func (u *upgrader) testThereAndBack(t *testing.T, built *image.Output, r *releas
 		t.Fatalf("cairnctl rollback: %v\n%s", err, out)
 	}
 	u.stays(t, built, built.Release.Version, slot.A, from)
+	matches(t, "the logs of the release that was left", does(t, u.VM, "cairnctl logs init --previous 2>&1; cairnctl logs kernel --previous"),
+		`Kept by Cairn 0\.2\.0, slot b`, `Z shutting down: reboot`, `\d\] cairn: shutting down: reboot`)
 	st := u.status(within(t, trialLimit), t)
 	if len(st.Held) != 1 || st.Held[0].Version != "0.2.0" || st.Held[0].Reason != history.Operator {
 		t.Errorf("in quarantine: %+v; want 0.2.0 for the operator's word", st.Held)

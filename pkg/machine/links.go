@@ -8,17 +8,16 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"sync"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/machine/commands"
+	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
 )
 
 // links connects this machine to each server, so that "cairnctl --node" reaches it. It needs no other process of the machine.
@@ -51,15 +50,11 @@ func (l *links) run(ctx context.Context) {
 	tunnel.RunLink(linked, tunnel.LinkOptions{Servers: l.servers, TLS: l.tls, Handler: runner, Report: l.report, Log: log})
 }
 
-// servers returns the API servers as the process node knew them last, or as they were when the machine joined.
+// servers returns the API servers that the machine links to.
 func (l *links) servers() []string {
-	all, err := balancer.Kept(filepath.Join(filepath.Dir(l.site.Membership), balancer.FileName))
+	all, err := nodewatch.KnownServers(l.site.Membership)
 	if err != nil {
-		own, err := membership.Load(l.site.Membership)
-		if err != nil {
-			return nil // the machine has not joined yet
-		}
-		all = own.Servers
+		return nil // the machine has not joined yet
 	}
 	if l.site.Role == membership.Server { // its own API server is missing in the list while that restarts
 		all = append(slices.DeleteFunc(all, isOwnAddress), fmt.Sprint("127.0.0.1:", firewall.APIPort))

@@ -32,26 +32,38 @@ func logsCommand(n node) *cobra.Command {
 		Example:           "  cairnctl logs control\n  cairnctl logs node --follow --lines 20\n  cairnctl logs kernel\n  cairnctl logs init --previous",
 		Args:              usage(cobra.ExactArgs(1)),
 		ValidArgsFunction: completeArgument(n.logNames),
-		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			redactor := &redact.Redactor{Root: n.root, Warn: func(err error) { warn(cmd, []error{err}) }}
-			out := redactor.Writer(cmd.OutOrStdout())
+		RunE: func(cmd *cobra.Command, args []string) error {
 			switch name := args[0]; {
 			case previous && opt.Follow:
 				return usageError{errors.New("the logs of the previous boot do not grow: use --previous or --follow, not both")}
 			case previous:
-				err = n.previousLog(cmd.Context(), out, cmd.ErrOrStderr(), name, opt)
+				return n.previousLog(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr(), name, opt)
 			case name == logfile.Kernel:
-				err = n.kernelLog(cmd.Context(), out, opt)
+				return n.kernelLog(cmd.Context(), cmd.OutOrStdout(), opt)
 			default:
-				err = n.logs(cmd.Context(), out, name, opt)
+				return n.logs(cmd.Context(), cmd.OutOrStdout(), name, opt)
 			}
-			return errors.Join(err, out.Close())
 		},
 	}
 	cmd.Flags().BoolVarP(&opt.Follow, "follow", "f", false, "keep printing new lines")
 	cmd.Flags().IntVarP(&opt.Lines, "lines", "n", 100, "start with the last `N` lines; -1 for all")
 	cmd.Flags().BoolVarP(&previous, "previous", "p", false, "print the log from before the last orderly restart")
+	return n.withoutSecrets(cmd)
+}
+
+// withoutSecrets masks the machine's secrets in what cmd prints.
+func (n node) withoutSecrets(cmd *cobra.Command) *cobra.Command {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		out := n.redactor(cmd).Writer(cmd.OutOrStdout())
+		cmd.SetOut(out)
+		return errors.Join(run(cmd, args), out.Close())
+	}
 	return cmd
+}
+
+func (n node) redactor(cmd *cobra.Command) *redact.Redactor {
+	return &redact.Redactor{Root: n.root, Warn: func(err error) { warn(cmd, []error{err}) }}
 }
 
 // logNames returns the names of the machine's logs.

@@ -23,7 +23,7 @@ func ownPaths() paths {
 func sections(p paths) []section {
 	n := node{paths: p}
 	return []section{
-		{"Look at the node:", []*cobra.Command{statusCommand(n), logsCommand(n), volumesCommand(n), versionCommand()}},
+		{"Look at the node:", []*cobra.Command{statusCommand(n), logsCommand(n), supportCommand(n), volumesCommand(n), versionCommand()}},
 		{"Control the node:", []*cobra.Command{
 			processCommand(n, "restart"), processCommand(n, "stop"), processCommand(n, "start"),
 			shutdownCommand(n, "reboot", "Restart the machine in order"),

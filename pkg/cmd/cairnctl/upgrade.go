@@ -57,7 +57,9 @@ func upgradeCommand(n node) *cobra.Command {
 	cmd.MarkFlagsMutuallyExclusive("prepare", "no-reboot")
 	cmd.MarkFlagsMutuallyExclusive("source", "restart")
 	cmd.MarkFlagsMutuallyExclusive("dry-run", "restart")
-	cmd.AddCommand(upgradeStatusCommand(n), upgradeCancelCommand(n), upgradeHistoryCommand(n), upgradeQuarantineCommand(n))
+	// The result of a trial quotes the output of the owner's probes and commands.
+	cmd.AddCommand(n.withoutSecrets(upgradeStatusCommand(n)), upgradeCancelCommand(n), n.withoutSecrets(upgradeHistoryCommand(n)),
+		n.withoutSecrets(upgradeQuarantineCommand(n)))
 	return show(cmd, func(ctx context.Context, _ []string) (upgrade.Plan, error) {
 		c := machineapi.NewClient(n.daemon)
 		if dry {

@@ -42,7 +42,7 @@ func (d Direct) Access() (*http.Client, *url.URL, error) {
 }
 
 func (d Direct) dial(ctx context.Context, config *tls.Config) (net.Conn, error) {
-	known, err := d.knownServers()
+	known, err := KnownServers(d.Membership)
 	errs := []error{err}
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: config}
 	for _, server := range slices.Concat(d.First, known) {
@@ -55,12 +55,13 @@ func (d Direct) dial(ctx context.Context, config *tls.Config) (net.Conn, error) 
 	return nil, errors.Join(errors.New("no API server answers"), errors.Join(errs...))
 }
 
-// knownServers returns the balancer's list. If node has never run, there are only the servers from the time of joining.
-func (d Direct) knownServers() ([]string, error) {
-	if kept, err := balancer.Kept(filepath.Join(filepath.Dir(d.Membership), balancer.FileName)); err == nil {
+// KnownServers returns host:port of the API servers in the balancer's list, which lies beside the membership at path. If node has
+// never run, there are only the servers from the time of joining. It returns an error if the machine has not joined.
+func KnownServers(path string) ([]string, error) {
+	if kept, err := balancer.Kept(filepath.Join(filepath.Dir(path), balancer.FileName)); err == nil {
 		return kept, nil
 	}
-	m, err := membership.Load(d.Membership)
+	m, err := membership.Load(path)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,166 @@
+package support
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+)
+
+// The types of this file name the fields that enter a bundle; decoding drops all others. Environment, commands, arguments, probes,
+// annotations and termination messages are left out on purpose, because people put secrets there.
+
+type metadata struct {
+	Name              string            `json:"name"`
+	Namespace         string            `json:"namespace,omitempty"`
+	Labels            map[string]string `json:"labels,omitempty"`
+	CreationTimestamp string            `json:"creationTimestamp,omitempty"`
+	DeletionTimestamp string            `json:"deletionTimestamp,omitempty"`
+	OwnerReferences   []reference       `json:"ownerReferences,omitempty"`
+}
+
+type reference struct {
+	Kind      string `json:"kind"`
+	Namespace string `json:"namespace,omitempty"`
+	Name      string `json:"name"`
+}
+
+type node struct {
+	Metadata metadata `json:"metadata"`
+	Spec     any      `json:"spec"`
+	Status   struct {
+		Conditions  any `json:"conditions"`
+		Addresses   any `json:"addresses"`
+		Capacity    any `json:"capacity"`
+		Allocatable any `json:"allocatable"`
+		NodeInfo    any `json:"nodeInfo"`
+	} `json:"status"`
+}
+
+type pod struct {
+	Metadata metadata `json:"metadata"`
+	Spec     struct {
+		NodeName       string      `json:"nodeName,omitempty"`
+		HostNetwork    bool        `json:"hostNetwork,omitempty"`
+		InitContainers []container `json:"initContainers,omitempty"`
+		Containers     []container `json:"containers"`
+	} `json:"spec"`
+	Status struct {
+		Phase                 string            `json:"phase"`
+		Reason                string            `json:"reason,omitempty"`
+		Message               string            `json:"message,omitempty"`
+		PodIP                 string            `json:"podIP,omitempty"`
+		Conditions            any               `json:"conditions,omitempty"`
+		InitContainerStatuses []containerStatus `json:"initContainerStatuses,omitempty"`
+		ContainerStatuses     []containerStatus `json:"containerStatuses,omitempty"`
+	} `json:"status"`
+}
+
+type container struct {
+	Name      string `json:"name"`
+	Image     string `json:"image"`
+	Resources any    `json:"resources,omitempty"`
+}
+
+type containerStatus struct {
+	Name         string         `json:"name"`
+	Ready        bool           `json:"ready"`
+	RestartCount int            `json:"restartCount"`
+	State        containerState `json:"state"`
+	LastState    containerState `json:"lastState,omitzero"`
+}
+
+type containerState struct {
+	Waiting    any `json:"waiting,omitempty"`
+	Running    any `json:"running,omitempty"`
+	Terminated *struct {
+		Reason     string `json:"reason"`
+		ExitCode   int    `json:"exitCode"`
+		StartedAt  string `json:"startedAt"`
+		FinishedAt string `json:"finishedAt"`
+	} `json:"terminated,omitempty"`
+}
+
+type event struct {
+	LastTimestamp  string    `json:"lastTimestamp,omitempty"`
+	EventTime      string    `json:"eventTime,omitempty"`
+	Type           string    `json:"type"`
+	Reason         string    `json:"reason"`
+	Count          int       `json:"count,omitempty"`
+	InvolvedObject reference `json:"involvedObject"`
+	Message        string    `json:"message"`
+}
+
+// API returns a client of an API server, and the server's address.
+type API func() (*http.Client, *url.URL, error)
+
+// Nodes collects the cluster's Nodes, one JSON object a line.
+func (api API) Nodes(name string) Collector { return list[node](api, name, "nodes", "") }
+
+// Events collects the Events of all namespaces, one JSON object a line.
+func (api API) Events(name string) Collector { return list[event](api, name, "events", "") }
+
+// Pods collects the pods of one node, or all if onNode is "", one JSON object a line.
+func (api API) Pods(name, onNode string) Collector {
+	if onNode == "" {
+		return list[pod](api, name, "pods", "")
+	}
+	return list[pod](api, name, "pods", "spec.nodeName="+onNode)
+}
+
+// page is a part of a list.
+type page[T any] struct {
+	Metadata struct {
+		Continue string `json:"continue"`
+	} `json:"metadata"`
+	Items []T `json:"items"`
+}
+
+// list collects a resource page by page, so that a large cluster needs little memory.
+func list[T any](api API, name, resource, selector string) Collector {
+	return Text(name, func(ctx context.Context, w io.Writer) error {
+		client, server, err := api()
+		if err != nil {
+			return err
+		}
+		address := server.JoinPath("/api/v1", resource)
+		out := json.NewEncoder(w)
+		out.SetEscapeHTML(false)
+		for next := ""; ; {
+			address.RawQuery = url.Values{"limit": {"200"}, "fieldSelector": {selector}, "continue": {next}}.Encode()
+			var p page[T]
+			if err := get(ctx, client, address, &p); err != nil {
+				return fmt.Errorf("list %s: %w", resource, err)
+			}
+			for _, item := range p.Items {
+				if err := out.Encode(item); err != nil {
+					return err
+				}
+			}
+			if next = p.Metadata.Continue; next == "" {
+				return nil
+			}
+		}
+	})
+}
+
+func get(ctx context.Context, client *http.Client, address *url.URL, into any) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
+	if err != nil {
+		return err
+	}
+	res, err := client.Do(req)
+	if failed, ok := errors.AsType[*url.Error](err); ok {
+		return failed.Err // without the long URL, which tells people nothing
+	} else if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		return fmt.Errorf("the API server answers %s", res.Status)
+	}
+	return json.NewDecoder(res.Body).Decode(into)
+}
