@@ -34,7 +34,7 @@ func (h handler) Status() status.Status {
 	s.Slot, s.Trial = m.slot.status()
 	s.DataDisk = m.data.errors.status()
 	s.Addresses, s.Processes = net.addresses(), m.services.status()
-	s.NTP = net.timeServers()
+	s.Interfaces, s.NTP = net.interfaces(), net.timeServers()
 	s.Board, s.WrittenBytes = board("/"), cgroup.Written("/sys")
 	return s
 }

@@ -40,6 +40,14 @@ func (k *keeper) addresses() []status.Address {
 	return all
 }
 
+// interfaces returns the state of the managed interfaces.
+func (k *keeper) interfaces() status.Interfaces {
+	if k == nil {
+		return nil
+	}
+	return k.network.Interfaces()
+}
+
 // timeServers returns the time servers that DHCP named.
 func (k *keeper) timeServers() []string {
 	if k == nil {

@@ -47,6 +47,10 @@ type Status struct {
 	ServersElsewhere []string `json:"servers_elsewhere,omitempty"`
 	// Overlap says which network of the machine overlaps one of the cluster; empty if none does, and until cairnctl has looked.
 	Overlap string `json:"overlap,omitempty"`
+	// Interfaces is empty until the network has started.
+	Interfaces Interfaces `json:"interfaces,omitempty"`
+	// NameServers are those of /etc/resolv.conf; empty until cairnctl has looked.
+	NameServers []string `json:"name_servers,omitempty"`
 	// SilentNameServers are the machine's name servers, if none of them answers. It does not change the verdict: a shop may be offline.
 	SilentNameServers []string `json:"silent_name_servers,omitempty"`
 	// Workloads is nil if there is nothing to say about them, while no API server answers, and until cairnctl has asked.

@@ -55,6 +55,9 @@ func (s Status) judge() Verdict {
 	case c != nil && c.OldNetwork:
 		return Verdict{Problem: "the configured network reached nothing, and the last one that did is in use", Advice: "Correct cairn.network or cairn.wifi, and run `cairnctl config apply`."}
 	}
+	if s.Interfaces.Disconnected() {
+		return Verdict{Problem: "the network is down: " + s.Interfaces.String(), Advice: "Check the cable and the switch, or the Wi-Fi."}
+	}
 	if len(s.ServersElsewhere) > 0 && len(s.Addresses) > 0 {
 		return Verdict{
 			Problem: fmt.Sprintf("this machine is at %s, its servers were in another network at %s, and they answer neither there nor by multicast DNS",

@@ -32,6 +32,15 @@ func (n node) overlap(st status.Status) string {
 	return ""
 }
 
+// nameServers returns the machine's name servers.
+func (n node) nameServers() []string {
+	resolver, err := dns.ClientConfigFromFile(n.resolvConf)
+	if err != nil {
+		return nil
+	}
+	return resolver.Servers
+}
+
 // nameServerTimeout is how long the status waits for the machine's name servers.
 const nameServerTimeout = time.Second
 

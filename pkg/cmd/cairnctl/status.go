@@ -55,7 +55,7 @@ func (n node) judged(ctx context.Context) (status.Status, error) {
 	st.Store = <-store
 	st.ServersElsewhere = n.serversElsewhere(st)
 	st.Workloads = n.describeWorkloads(ctx, st)
-	st.SilentNameServers = <-silent
+	st.NameServers, st.SilentNameServers = n.nameServers(), <-silent
 	st.Redact((&redact.Redactor{Root: n.root}).String)
 	verdict := st.Judge()
 	st.Verdict = &verdict
@@ -115,6 +115,9 @@ func printStatus(w io.Writer, st status.Status) error {
 		if link.Problem != "" {
 			fmt.Fprintf(t, "Remote\t--node does not reach this machine through %s: %s\n", link.Server, link.Problem)
 		}
+	}
+	if len(st.Interfaces) > 0 {
+		fmt.Fprintf(t, "Network\t%s\n", st.Interfaces)
 	}
 	if len(st.SilentNameServers) > 0 {
 		fmt.Fprintf(t, "DNS\tno answer from %s, so only the cluster's own names resolve\n", strings.Join(st.SilentNameServers, ", "))
