@@ -150,12 +150,33 @@ func (m *Machine) Kill() error {
 func (m *Machine) PowerButton(ctx context.Context) error { return m.command(ctx, "system_powerdown") }
 
 // CtrlAltDel presses these keys.
-func (m *Machine) CtrlAltDel(ctx context.Context) error {
+func (m *Machine) CtrlAltDel(ctx context.Context) error { return m.Press(ctx, "ctrl", "alt", "delete") }
+
+// Press presses keys together. They have QEMU's names, such as "alt" and "f1".
+func (m *Machine) Press(ctx context.Context, names ...string) error {
 	type key struct {
 		Type string `json:"type"`
 		Data string `json:"data"`
 	}
-	return m.commandWith(ctx, "send-key", map[string][]key{"keys": {{"qcode", "ctrl"}, {"qcode", "alt"}, {"qcode", "delete"}}})
+	var keys []key
+	for _, name := range names {
+		keys = append(keys, key{"qcode", name})
+	}
+	return m.commandWith(ctx, "send-key", map[string][]key{"keys": keys})
+}
+
+// SetCable plugs in or pulls the cable of the first network card, through which the forwarded ports lead.
+func (m *Machine) SetCable(ctx context.Context, plugged bool) error {
+	return m.commandWith(ctx, "set_link", map[string]any{"name": "net", "up": plugged})
+}
+
+// Screenshot returns what the display shows, as a PNG file. The machine needs a graphics card: see Config.Args.
+func (m *Machine) Screenshot(ctx context.Context) ([]byte, error) {
+	file := filepath.Join(m.dir, "screen.png")
+	if err := m.commandWith(ctx, "screendump", map[string]string{"filename": file, "format": "png"}); err != nil {
+		return nil, err
+	}
+	return os.ReadFile(file)
 }
 
 // Plug plugs in a device while the machine runs. properties are those of QEMU's -device, with "driver" for its name.

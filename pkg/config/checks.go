@@ -121,6 +121,7 @@ var checks = map[string]func(string) string{
 	"httpStatus":   between(100, 599),
 	"hostPort":     hostPort,
 	"oneArgument":  func(v string) string { return unless(len(v) <= 4096, "want at most 4096 bytes") },
+	"supportText":  supportText,
 	"probeTimeout": within("100ms", "1m", "5s"),
 }
 

@@ -83,6 +83,9 @@ cairn:
   health:
     deadline: 15m
     settle: 1m
+    support_text: |
+      Störung? Call us, all day and night:
+      0800 555 0199
     critical_pods:
     - {namespace: shop, selector: "app=till,tier in (front, back)"}
     - {namespace: kube-system}
@@ -138,7 +141,7 @@ var wantFull = Config{
 			Window: Window{Days: []string{"mon", "thu"}, Start: "22:30", DurationText: "3h"}, RateLimitText: "1.5Mbit",
 		},
 		Health: Health{
-			DeadlineText: "15m", SettleText: "1m",
+			DeadlineText: "15m", SettleText: "1m", SupportText: "Störung? Call us, all day and night:\n0800 555 0199\n",
 			CriticalPods: []CriticalPods{{Namespace: "shop", Selector: "app=till,tier in (front, back)"}, {Namespace: "kube-system"}},
 			Probes: []Probe{
 				{Name: "till", HTTP: HTTPProbe{URL: "https://127.0.0.1/healthz", Status: 204, Host: "till.example.com", Insecure: true}, TimeoutText: "10s"},

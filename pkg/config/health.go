@@ -8,11 +8,12 @@ import (
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
 
-// Health says when a new release is healthy enough to stay.
+// Health says when a new release is healthy enough to stay, and whom to call if the machine is not healthy.
 type Health struct {
 	// DeadlineText is how long after power-on the machine must be healthy, from 1m to 2h. Default: 10m. Example: 10m
 	DeadlineText string `yaml:"deadline,omitempty" check:"deadline"`
@@ -33,6 +34,9 @@ type Health struct {
 	//	- {name: database, tcp: "127.0.0.1:5432"}
 	//	- {name: printer, exec: [/usr/local/bin/check-printer, --quick]}
 	Probes []Probe `yaml:"probes,omitempty"`
+	// SupportText tells the staff whom to call, on the machine's display; see `cairnctl help screen`. It has at most 4 lines of 36
+	// characters. Example: "IT support: 0800 555 0199"
+	SupportText string `yaml:"support_text,omitempty" check:"supportText"`
 }
 
 // CriticalPods are pods that must be Ready on a healthy machine.
@@ -101,6 +105,34 @@ func (p Probe) Timeout() time.Duration { return orTime(p.TimeoutText, DefaultPro
 
 // ShownURL returns URL without user, password and query, which may be secret.
 func (p HTTPProbe) ShownURL() string { return shownURL(p.URL) }
+
+// The room for Health.SupportText on the screen.
+const (
+	SupportTextLines = 4
+	SupportTextWidth = 36
+)
+
+// consoleLetters are the letters and signs of Latin-1 that the console's font, code page 437, has beside those of ASCII.
+const consoleLetters = "ÄÅÆÇÉÑÖÜßàáâäåæçèéêëìíîïñòóôöùúûüÿ¡¿«»£¥°ªº"
+
+// supportText accepts only what the screen can show in full.
+func supportText(v string) string {
+	lines := strings.Split(strings.TrimSuffix(v, "\n"), "\n")
+	if len(lines) > SupportTextLines {
+		return fmt.Sprintf("must have at most %d lines to fit the screen", SupportTextLines)
+	}
+	for i, line := range lines {
+		if n := utf8.RuneCountInString(line); n > SupportTextWidth {
+			return fmt.Sprintf("line %d has %d characters, and the screen has room for %d; break the line", i+1, n, SupportTextWidth)
+		}
+		for _, r := range line {
+			if ascii := r >= ' ' && r <= '~'; !ascii && !strings.ContainsRune(consoleLetters, r) {
+				return fmt.Sprintf("the screen cannot show the character %q; use ASCII in its place", r)
+			}
+		}
+	}
+	return ""
+}
 
 // webURL checks the form. Its message never quotes the value.
 func webURL(v string) string {

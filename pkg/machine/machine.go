@@ -56,8 +56,9 @@ type Options struct {
 	TimeStamp  string       // path of the file that keeps the time for the next boot; needed with KeepTime
 	SSHKeys    []string     // ssh_authorized_keys
 	Idle       bool         // the machine is no node, so it has no Upgrades
+	Screen     bool         // show the status on the machine's display
 	TLSDir     string       // of the kubelet's certificates
-	Config     config.Cairn // for netboot and share_images
+	Config     config.Cairn // for netboot, share_images and the screen
 	Upgrades   Upgrades
 	Backups    *schedule.Machine // nil on a machine that is no node
 	Log        *slog.Logger
@@ -184,6 +185,9 @@ func (m *Machine) Run(ctx context.Context) error {
 	}
 	if m.opt.Backups != nil {
 		wg.Go(func() { m.sendBackups(ctx) })
+	}
+	if m.opt.Screen {
+		wg.Go(func() { m.showScreen(ctx) })
 	}
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 		m.opt.Log.Warn("notify readiness", "error", err)

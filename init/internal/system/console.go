@@ -11,11 +11,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/live"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/linux/power"
+	"github.com/cairn-os/cairn/pkg/linux/vt"
 )
 
 // setPassword gives root the password. Only the console asks for it.
@@ -47,6 +49,24 @@ func allowedTerminals(terminals []string, setting config.SerialConsole) []string
 		return terminals
 	}
 	return slices.DeleteFunc(terminals, func(name string) bool { return name != "tty1" && name != setting.Port() })
+}
+
+// noStatus replaces the status screen while cairnd does not run: white on blue, so that nobody takes it for a verdict.
+const noStatus = "\x1b[1;37;44m\x1b[K\n THE STATUS OF THIS COMPUTER IS NOT KNOWN\x1b[K\n\x1b[K\x1b[0m\n\n" +
+	" It may be restarting or switching off. If this stays for ten minutes,\n call support.\n\n Alt+F1: messages and login. Alt+F2: this screen."
+
+// abandonsScreen reports whether p is a cairnd that no longer keeps the status screen up to date.
+func abandonsScreen(p status.Process) bool {
+	ended := []supervise.State{supervise.Stopping, supervise.Stopped, supervise.Backoff}
+	return p.Name == "cairnd" && slices.Contains(ended, supervise.State(p.State))
+}
+
+// clearScreen keeps the status screen from staying green. It does not switch terminals, so it hides nothing.
+func clearScreen() error {
+	if !vt.HasDisplay("/sys") {
+		return nil
+	}
+	return vt.Second.Draw(noStatus)
 }
 
 // keepSerialConsole hands cairn.serial_console to GRUB, and restarts the machine if that moves the console. A release on trial leaves

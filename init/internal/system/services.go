@@ -184,7 +184,7 @@ func (m *machine) startServices(ctx context.Context) error {
 		for i := range table {
 			table[i].OOMScore = 0
 			if table[i].Name == "cairnd" {
-				table[i].Argv = append(table[i].Argv, "--clock=false") // the host keeps the clock
+				table[i].Argv = append(table[i].Argv, "--clock=false", "--screen=false") // both are the host's
 			}
 		}
 	}
@@ -278,8 +278,12 @@ func ended(ctx context.Context, err error) error {
 	return err
 }
 
-// serviceChanged adds to the timeline when each process was ready for the first time, and when a one-shot process was done.
+// serviceChanged adds to the timeline when each process was ready for the first time, and when a one-shot process was done. It
+// clears the status screen when cairnd ends.
 func (m *machine) serviceChanged(p status.Process) {
+	if !m.opt.Container && abandonsScreen(p) {
+		guard.Go(m.log.Printf, "status screen", clearScreen) // a terminal may block, and the supervisor must not
+	}
 	if p.State != string(supervise.Ready) && p.State != string(supervise.Done) {
 		return
 	}

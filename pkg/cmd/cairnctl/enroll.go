@@ -16,8 +16,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
-	"rsc.io/qr"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/install"
@@ -25,6 +23,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/linux/vt"
+	"github.com/cairn-os/cairn/pkg/machine/screen"
 )
 
 const (
@@ -113,9 +113,9 @@ func awaitApproval(ctx context.Context, system *install.System, pin string, serv
 				a.Message = fmt.Sprintf("%s cannot be asked: %v", server, err)
 			}
 		}
-		if screen := waitingScreen(q, address, a.Message); screen != shown || time.Since(drawn) > time.Minute {
-			drawScreen(screen, screen != shown)
-			shown, drawn = screen, time.Now()
+		if text := waitingScreen(q, address, a.Message); text != shown || time.Since(drawn) > time.Minute {
+			drawScreen(text, text != shown)
+			shown, drawn = text, time.Now()
 		}
 		if err := retry.Pause(ctx, askPause); err != nil {
 			return a, err
@@ -172,30 +172,10 @@ func waitingScreen(q enroll.Request, address, message string) string {
 	command := "cairnctl machines approve " + enroll.Code(q.Key())
 	text := fmt.Sprintf("THIS MACHINE WAITS FOR AN APPROVAL. Send a photo of this screen to whoever looks\nafter your computers. Nothing on it has been changed.\n"+
 		"Address %s, MAC %s, serial %s\n    %s\n", cmp.Or(address, "none"), q.MAC, cmp.Or(q.Serial, "none"), command)
-	if code, err := qr.Encode(command, qr.L); err == nil {
-		const border = 2
-		for y := -border; y < code.Size+border; y += 2 { // light on dark, two rows to a line
-			text += "    "
-			for x := -border; x < code.Size+border; x++ {
-				text += halfBlocks(!code.Black(x, y), !code.Black(x, y+1))
-			}
-			text += "\n"
-		}
+	for _, line := range screen.QRCode(command) {
+		text += "    " + line + "\n"
 	}
 	return text + printableLines(message)
-}
-
-// halfBlocks returns the character whose upper and lower half are lit as told.
-func halfBlocks(upper, lower bool) string {
-	switch {
-	case upper && lower:
-		return "█"
-	case upper:
-		return "▀"
-	case lower:
-		return "▄"
-	}
-	return " "
 }
 
 func printableLines(text string) string {
@@ -206,16 +186,10 @@ func printableLines(text string) string {
 func drawScreen(text string, news bool) {
 	active, _ := os.ReadFile("/sys/class/tty/console/active") // none without it
 	for name := range strings.FieldsSeq(string(active)) {
-		f, err := os.OpenFile("/dev/"+name, os.O_WRONLY|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
-		if err != nil {
-			continue
-		}
-		_ = f.SetWriteDeadline(time.Now().Add(askPause)) // nobody may listen
-		if name == "tty0" {
-			fmt.Fprint(f, "\x1b[H\x1b[J", text)
+		if name == vt.Active.String() {
+			_ = vt.Active.Draw(text) // the other consoles may work
 		} else if news {
-			fmt.Fprint(f, "\n", text)
+			_ = vt.Write(name, "\n"+text) // nobody may listen
 		}
-		f.Close()
 	}
 }

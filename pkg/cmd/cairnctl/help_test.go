@@ -128,7 +128,11 @@ func checkPage(t *testing.T, p page) {
 		}
 	}
 	for _, m := range link.FindAllStringSubmatch(p.text, -1) {
-		if _, err := os.Stat(filepath.Join(overlay, manualDir, m[1])); err != nil || filepath.Ext(m[1]) != ".md" {
+		want := ".md"
+		if regexp.MustCompile(`!\[[^]]*` + regexp.QuoteMeta(m[0])).MatchString(p.text) { // a picture
+			want = ".png"
+		}
+		if _, err := os.Stat(filepath.Join(overlay, manualDir, m[1])); err != nil || filepath.Ext(m[1]) != want {
 			t.Errorf("%s.md: the link to %s leads to no page", p.name, m[1])
 		}
 	}

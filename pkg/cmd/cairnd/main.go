@@ -43,6 +43,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	flags.SetOutput(stderr)
 	path := flags.String("config", "/run/cairn/config.yaml", "the effective cloud-config `file`")
 	keepTime := flags.Bool("clock", true, "keep the machine's clock by NTP (off in container mode)")
+	screen := flags.Bool("screen", true, "show the status on the display (off in container mode)")
 	idle := flags.Bool("idle", false, "the machine is no node: neither watch its health nor upgrade it")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -78,6 +79,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 		Node: host, Role: role, Kubeconfig: kubelet, Membership: membership.Path, Socket: machineapi.Path, InitSocket: initctl.Path,
 		LogDir: logfile.Dir, Token: cfg.Cairn.Token, NTPServers: cfg.Cairn.NTPServers, KeepTime: *keepTime, TimeStamp: clockfile.Path,
 		SSHKeys: cfg.SSHAuthorizedKeys, Idle: *idle, TLSDir: tlsDir, Config: cfg.Cairn, Backups: backups,
+		Screen: *screen && !*idle, // an idle machine's display has the installer, or the errors of its configuration
 		Upgrades: machine.Upgrades{
 			Upgrade: cfg.Cairn.Upgrade, Health: cfg.Cairn.Health, Server: role == membership.Server,
 			Store:   role == membership.Witness || role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own,
