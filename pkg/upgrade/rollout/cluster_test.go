@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -62,6 +63,7 @@ func TestCluster(t *testing.T) {
 		{"Definition", (*cluster).testDefinition},
 		{"RollOut", (*cluster).testRollOut},
 		{"Failure", (*cluster).testFailure},
+		{"GitOps", (*cluster).testGitOps},
 		{"Channel", (*cluster).testChannel},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -329,6 +331,40 @@ func (c *cluster) testFailure() {
 			c.t.Fatal("orders of an Upgrade that is deleted stay")
 		}
 	}
+}
+
+// testGitOps applies an Upgrade as an engine does, and reads the answers with Flux's code.
+func (c *cluster) testGitOps() {
+	apply := func(version string, want kstatus.Status) {
+		c.t.Helper()
+		object := &unstructured.Unstructured{Object: map[string]any{
+			"apiVersion": "cairn-os.io/v1", "kind": "Upgrade", "metadata": map[string]any{"name": "git"},
+			"spec": map[string]any{"version": version, "pause": true},
+		}}
+		// Without Force, this fails if the controller has changed one of the fields.
+		object, err := c.dyn.Resource(Resource).Apply(c.t.Context(), "git", object, metav1.ApplyOptions{FieldManager: "engine"})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if got, err := kstatus.Compute(object); err != nil || got.Status != want {
+			c.t.Errorf("after applying %s the Upgrade is %+v, %v; want %s", version, got, err, want)
+		}
+	}
+	defer c.start()()
+	apply("1.2.0", kstatus.InProgressStatus) // the controller has not seen it
+	c.await("git", Done, "5/5 done")
+	apply("1.2.0", kstatus.CurrentStatus)
+	apply("1.2.1", kstatus.InProgressStatus) // Ready is still true, but of the version before
+	u := c.await("git", Paused, "0/5 done")
+	if u.Generation != 2 {
+		c.t.Errorf("generation %d after one change; want 2", u.Generation)
+	}
+	for _, m := range u.ManagedFields {
+		if m.Manager == component && m.Subresource != "status" {
+			c.t.Errorf("the controller owns %+v; want only the status", m)
+		}
+	}
+	c.delete("git")
 }
 
 // testChannel follows a channel, and goes on with what it knows when that cannot be read.

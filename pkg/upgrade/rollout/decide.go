@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/upgrade/nodeupgrade"
 )
@@ -82,18 +81,7 @@ func (r *rollout) refuse(n *node, first *rollout, now time.Time) {
 		Summary: fmt.Sprintf("the older Upgrade %[2]s selects node %[1]s too: change nodeSelector, or delete one of the two", n.name, first.Name),
 	}
 	r.condition(Prepared, false, "Refused", r.Status.Summary, now)
-	r.condition(Complete, false, "Refused", r.Status.Summary, now)
-}
-
-func (r *rollout) condition(kind string, is bool, reason, message string, now time.Time) {
-	c := metav1.Condition{
-		Type: kind, Status: metav1.ConditionFalse, Reason: reason, Message: message, ObservedGeneration: r.Generation,
-		LastTransitionTime: metav1.NewTime(now.UTC().Truncate(time.Second)),
-	}
-	if is {
-		c.Status = metav1.ConditionTrue
-	}
-	meta.SetStatusCondition(&r.Status.Conditions, c)
+	r.conclude(now)
 }
 
 // take gives orders, and then writes the status.
@@ -210,6 +198,7 @@ func (t *turn) step() Phase {
 			t.target, t.Name, t.target))
 		return Waiting
 	}
+	t.redirect()
 	t.prepare()
 	if !meta.IsStatusConditionTrue(t.Status.Conditions, Prepared) {
 		if t.count(NodeWaiting)+t.count(NodePreparing) > 0 {
@@ -263,6 +252,17 @@ func (t *turn) guard() {
 		why := t.world.blocks(m.node)
 		return ordered(m) && (!m.ready || why != "") || why != "" && t.world.problem == ""
 	})
+}
+
+// redirect gives a new order to machines that download from a source which the Upgrade no longer names.
+func (t *turn) redirect() {
+	for _, m := range t.members {
+		downloading := m.phase == NodePreparing || m.phase == NodeStalled
+		if downloading && m.wanted.Source != t.Spec.Source {
+			m.wanted = t.order(t.target, nodeupgrade.Prepare)
+			m.phase, m.message = t.look(m.node)
+		}
+	}
 }
 
 // prepare orders the next machines to write their inactive slots.

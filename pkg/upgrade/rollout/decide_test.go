@@ -12,7 +12,9 @@ import (
 	"testing"
 	"time"
 
+	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
 	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -189,8 +191,46 @@ func (s *shop) decide() string {
 		fmt.Fprintf(&b, "%s %s: %s\n", r.Name, r.Status.Phase, r.Status.Summary)
 	}
 	s.check()
+	s.checkConditions()
 	s.settled()
 	return b.String()
+}
+
+// health returns what Flux's own code makes of an Upgrade.
+func health(t testing.TB, u *Upgrade) kstatus.Status {
+	t.Helper()
+	object, err := encode(u)
+	if err != nil {
+		t.Fatal(err)
+	}
+	result, err := kstatus.Compute(object)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result.Status
+}
+
+// checkConditions checks that a GitOps engine understands the phase of each Upgrade.
+func (s *shop) checkConditions() {
+	s.t.Helper()
+	for _, r := range s.rollouts {
+		want, condition := kstatus.InProgressStatus, Reconciling
+		switch r.Status.Phase {
+		case Done:
+			want, condition = kstatus.CurrentStatus, Ready
+		case Failed, Refused:
+			want, condition = kstatus.FailedStatus, Stalled
+		}
+		if got := health(s.t, r.Upgrade); got != want {
+			s.t.Errorf("%s is %s, and Flux finds it %s; want %s", r.Name, r.Status.Phase, got, want)
+		}
+		for _, kind := range []string{Ready, Reconciling, Stalled} {
+			c := meta.FindStatusCondition(r.Status.Conditions, kind)
+			if c == nil || (c.Status == metav1.ConditionTrue) != (kind == condition) || c.Message != r.Status.Summary {
+				s.t.Errorf("%s is %s, and its condition %s is %+v; want only %s true, and the summary", r.Name, r.Status.Phase, kind, c, condition)
+			}
+		}
+	}
 }
 
 // settled wants nothing new when nothing has happened since the last decision: each order and each status is written to
@@ -421,6 +461,21 @@ func (s *shop) chance(r *rand.Rand) {
 		s.machine(n, nodeupgrade.Failed, "Health")
 	case phase != "":
 		s.machine(n, phase, "")
+	}
+}
+
+// TestNewSource corrects the source of an Upgrade while a machine cannot reach the old one.
+func TestNewSource(t *testing.T) {
+	s := newShop(t)
+	n := s.add("srv-1", "server", "1.0.0", nil)
+	s.upgrade("spring", []string{"version=1.1.0"})
+	s.rollouts[0].Spec.Source = "https://typo.example.com"
+	s.run(1)
+	s.do("trouble srv-1 no such host")
+	s.rollouts[0].Spec.Source = "https://releases.example.com"
+	s.decide()
+	if n.answered() || n.wanted.Source != "https://releases.example.com" {
+		t.Errorf("order %+v; want a new one with the new source", n.wanted)
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/upgrade/nodeupgrade"
 )
@@ -54,7 +55,28 @@ func (t *turn) tell(phase Phase) {
 	if !meta.IsStatusConditionTrue(s.Conditions, Prepared) {
 		t.condition(Prepared, false, string(phase), s.Summary, t.world.now)
 	}
-	t.condition(Complete, phase == Done, string(phase), s.Summary, t.world.now)
+	t.conclude(t.world.now)
+}
+
+// conclude sets the conditions that follow from the phase.
+func (r *rollout) conclude(now time.Time) {
+	phase := r.Status.Phase
+	set := func(kind string, is bool) { r.condition(kind, is, string(phase), r.Status.Summary, now) }
+	set(Complete, phase == Done)
+	set(Ready, phase == Done)
+	set(Reconciling, phase != Done && !phase.stalled())
+	set(Stalled, phase.stalled())
+}
+
+func (r *rollout) condition(kind string, is bool, reason, message string, now time.Time) {
+	c := metav1.Condition{
+		Type: kind, Status: metav1.ConditionFalse, Reason: reason, Message: message, ObservedGeneration: r.Generation,
+		LastTransitionTime: metav1.NewTime(now.UTC().Truncate(time.Second)),
+	}
+	if is {
+		c.Status = metav1.ConditionTrue
+	}
+	meta.SetStatusCondition(&r.Status.Conditions, c)
 }
 
 func (t *turn) names(p NodePhase) (names []string) {

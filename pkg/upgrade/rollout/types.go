@@ -77,8 +77,12 @@ const (
 	Done       Phase = "Done"       // all run it
 )
 
+// stalled reports whether the roll-out has stopped and needs its owner.
+func (p Phase) stalled() bool { return p == Failed || p == Refused }
+
 // Status is what the controller reports.
 type Status struct {
+	// ObservedGeneration is the generation of the spec that the status is about. The API server makes it -1 in a new Upgrade.
 	ObservedGeneration int64 `json:"observedGeneration,omitempty"`
 	Phase              Phase `json:"phase,omitempty"`
 	// Version is the one that is rolled out: Spec.Version, or what the channel named when it was read last.
@@ -97,6 +101,15 @@ const (
 	Prepared = "Prepared"
 	// Complete is true while all machines run the version.
 	Complete = "Complete"
+
+	// Ready, Reconciling and Stalled follow the kstatus convention, which Flux, Fleet and Helm read. Exactly one of them is true.
+
+	// Ready is true in the phase Done.
+	Ready = "Ready"
+	// Reconciling is true while the roll-out works or waits.
+	Reconciling = "Reconciling"
+	// Stalled is true in the phases Failed and Refused, which last until the owner does something.
+	Stalled = "Stalled"
 )
 
 // NodeStatus is the state of one node.

@@ -6,7 +6,7 @@ metadata:
   annotations:
     # Raise this with each change: while a cluster is being upgraded the controller may move to a server that runs an older
     # release, which leaves a newer definition alone.
-    cairn-os.io/definition: "3"
+    cairn-os.io/definition: "4"
 spec:
   group: cairn-os.io
   scope: Cluster
@@ -128,8 +128,10 @@ spec:
                 items: {type: string, pattern: "^[A-Za-z0-9_-]{1,55}$"}
           status:
             type: object
+            # GitOps engines take an object without a status for healthy.
+            default: {observedGeneration: -1}
             properties:
-              observedGeneration: {type: integer, format: int64, description: The generation of spec that this is about.}
+              observedGeneration: {type: integer, format: int64, description: "The generation of spec that this is about, -1 at first."}
               phase:
                 type: string
                 description: "Waiting, Paused, Preparing, Restarting, Done, Failed, or Refused when an older Upgrade has one of the nodes."
@@ -152,7 +154,9 @@ spec:
                     message: {type: string}
               conditions:
                 type: array
-                description: "Prepared: all machines that were on held the version before the first one restarted. Complete: all run it."
+                description: >-
+                  Ready and Complete: all machines run the version. Stalled: the roll-out has failed or is refused. Reconciling: it
+                  works or waits. Prepared: all machines that were on held the version before the first one restarted.
                 x-kubernetes-list-type: map
                 x-kubernetes-list-map-keys: [type]
                 items:

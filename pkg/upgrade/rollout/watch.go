@@ -129,7 +129,7 @@ func (c *Controller) tellUpgrade(ctx context.Context, r *rollout) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
 	kind := corev1.EventTypeNormal
-	if r.Status.Phase == Failed || r.Status.Phase == Refused {
+	if r.Status.Phase.stalled() {
 		kind = corev1.EventTypeWarning
 	}
 	at := metav1.NewTime(c.o.Now().Truncate(time.Second))
