@@ -99,7 +99,7 @@ var checks = map[string]func(string) string{
 	"upgradeInterval": within("5m", "720h", "6h"),
 	"rate":            rate,
 	"day":             matches(`^(mon|tue|wed|thu|fri|sat|sun)$`, "want mon, tue, wed, thu, fri, sat or sun"),
-	"timeOfDay":       matches(`^([01][0-9]|2[0-3]):[0-5][0-9]$`, "want a time of day in UTC such as 02:00"),
+	"timeOfDay":       matches(`^([01][0-9]|2[0-3]):[0-5][0-9]$`, "want a time of day such as 02:00"),
 	"windowDuration":  within("10m", "24h", "3h"),
 
 	"schedule":         schedule,
@@ -319,8 +319,8 @@ func timeZone(v string) string {
 	const zones = "/usr/share/zoneinfo"
 	known := zoneName().MatchString(v)
 	if _, err := os.Stat(zones); err == nil && known {
-		_, err := os.Stat(path.Join(zones, v))
-		known = err == nil
+		info, err := os.Stat(path.Join(zones, v))
+		known = err == nil && !info.IsDir()
 	}
 	return unless(known, "want the name of a time zone such as Europe/Berlin")
 }

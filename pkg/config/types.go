@@ -92,7 +92,7 @@ type Cairn struct {
 	DNSNameservers []string `yaml:"dns_nameservers,omitempty" k3os:"" check:"address"`
 	// NTPServers are time servers; the first four are used. Default: those of DHCP, else pool.ntp.org. Example: [10.0.0.2]
 	NTPServers []string `yaml:"ntp_servers,omitempty" k3os:"" check:"host"`
-	// TimeZone becomes /etc/localtime, which pods may mount. Cairn's logs and the window of upgrades stay in UTC.
+	// TimeZone is that of upgrade windows, the backup schedule and /etc/localtime, which pods may mount. Logs stay in UTC.
 	// Example: Europe/Berlin
 	TimeZone string `yaml:"time_zone,omitempty" check:"timeZone"`
 	// Environment is that of all processes of the system and of login shells.

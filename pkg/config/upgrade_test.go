@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata" // for a machine without zones
 
 	"github.com/google/go-cmp/cmp"
 
@@ -32,7 +33,7 @@ var badUpgrade = []struct{ name, text, want string }{
 	{"interval", "cairn: {upgrade: {interval: 1m}}\n", `1: cairn.upgrade.interval: want a time such as 6h, at least 5m and at most 720h, got "1m"`},
 	{"rate", "cairn: {upgrade: {rate_limit: 500}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + `, got "500"`},
 	{"rate 0", "cairn: {upgrade: {rate_limit: 0kB}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + `, got "0kB"`},
-	{"window empty day", "cairn: {upgrade: {window: {days: [], start: 25:00, duration: 3h}}}\n", `1: cairn.upgrade.window.start: want a time of day in UTC such as 02:00, got "25:00"`},
+	{"window empty day", "cairn: {upgrade: {window: {days: [], start: 25:00, duration: 3h}}}\n", `1: cairn.upgrade.window.start: want a time of day such as 02:00, got "25:00"`},
 	{"window day", "cairn: {upgrade: {window: {days: [monday], start: 02:00, duration: 3h}}}\n", `1: cairn.upgrade.window.days[0]: want mon, tue, wed, thu, fri, sat or sun, got "monday"`},
 	{"window days", "cairn: {upgrade: {window: {days: [mon, mon], start: 02:00, duration: 3h}}}\n", "1: cairn.upgrade.window.days[1]: mon is given twice"},
 	{"window without duration", "cairn:\n  upgrade:\n    window: {days: [mon], start: '02:00'}\n", "3: cairn.upgrade.window: want start, the time of day, and duration; days may be left out"},
@@ -41,7 +42,7 @@ var badUpgrade = []struct{ name, text, want string }{
 
 func TestUpgradeDefaults(t *testing.T) {
 	var u Upgrade
-	if u.EffectiveChannel() != "stable" || u.Interval() != 6*time.Hour || u.RateLimit() != 0 || u.ShownSource() != "" || !u.Window.Open(time.Time{}) {
+	if u.EffectiveChannel() != "stable" || u.Interval() != 6*time.Hour || u.RateLimit() != 0 || u.ShownSource() != "" || !u.Window.Open(time.Time{}, time.UTC) {
 		t.Errorf("defaults: channel %s, interval %s, rate limit %d, source %q", u.EffectiveChannel(), u.Interval(), u.RateLimit(), u.ShownSource())
 	}
 	u = wantFull.Cairn.Upgrade
@@ -136,12 +137,52 @@ func TestWindow(t *testing.T) {
 		if tt.next != "" {
 			want = at(tt.next)
 		}
-		if open, next := tt.w.Open(now), tt.w.Next(now); open != (tt.next == "") || !next.Equal(want) {
+		if open, next := tt.w.Open(now, time.UTC), tt.w.Next(now, time.UTC); open != (tt.next == "") || !next.Equal(want) {
 			t.Errorf("%v at %s: open %v, next %s; want %v, %s", tt.w, tt.now, open, next, tt.next == "", want)
 		}
 		elsewhere := now.In(time.FixedZone("", 9*3600)) // the same moment
-		if tt.w.Open(elsewhere) != tt.w.Open(now) || !tt.w.Next(elsewhere).Equal(want) {
+		if tt.w.Open(elsewhere, time.UTC) != tt.w.Open(now, time.UTC) || !tt.w.Next(elsewhere, time.UTC).Equal(want) {
 			t.Errorf("%v at %s differs from %s", tt.w, elsewhere, tt.now)
+		}
+	}
+}
+
+// TestWindowInZone has windows in local time, also on the days when daylight saving time begins and ends.
+func TestWindowInZone(t *testing.T) {
+	for _, tt := range []struct {
+		name, zone, day, start, duration string
+		opens                            string
+	}{
+		{"winter", "Europe/Berlin", "mon", "02:00", "3h", "2026-12-14T02:00:00+01:00"},
+		{"summer", "Europe/Berlin", "mon", "02:00", "3h", "2026-07-13T02:00:00+02:00"},
+		{"another day than in UTC", "Pacific/Kiritimati", "mon", "02:00", "1h", "2026-12-14T02:00:00+14:00"},
+		{"the same in the west", "America/Los_Angeles", "mon", "23:00", "3h", "2026-12-14T23:00:00-08:00"},
+		{"skipped", "Europe/Berlin", "sun", "02:30", "10m", "2026-03-29T03:00:00+02:00"},
+		{"skipped in the west", "America/New_York", "sun", "02:30", "10m", "2026-03-08T03:00:00-04:00"},
+		{"midnight is skipped", "America/Santiago", "sun", "00:00", "1h", "2026-09-06T01:00:00-03:00"},
+		{"after the jump", "Europe/Berlin", "sun", "04:00", "1h", "2026-03-29T04:00:00+02:00"},
+		{"over a day of 23 hours", "Europe/Berlin", "sat", "23:30", "24h", "2026-03-28T23:30:00+01:00"},
+		{"twice", "Europe/Berlin", "sun", "02:30", "10m", "2026-10-25T02:30:00+02:00"},
+		{"twice in the west", "America/New_York", "sun", "01:30", "10m", "2026-11-01T01:30:00-04:00"},
+		{"after the repeated hour", "Europe/Berlin", "sun", "03:00", "1h", "2026-10-25T03:00:00+01:00"},
+	} {
+		zone, err := time.LoadLocation(tt.zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		opens, err := time.Parse(time.RFC3339, tt.opens)
+		if err != nil {
+			t.Fatal(err)
+		}
+		w := Window{Days: []string{tt.day}, Start: tt.start, DurationText: tt.duration}
+		if next := w.Next(opens.UTC().AddDate(0, 0, -5), zone).Format(time.RFC3339); next != tt.opens {
+			t.Errorf("%s: it opens at %s; want %s", tt.name, next, tt.opens)
+		}
+		for d := -2 * time.Hour; d < w.Duration()+2*time.Hour; d += time.Minute {
+			if got, want := w.Open(opens.UTC().Add(d), zone), d >= 0 && d < w.Duration(); got != want {
+				t.Errorf("%s: %v after %s it is open: %v; want %v", tt.name, d, tt.opens, got, want)
+				break
+			}
 		}
 	}
 }
@@ -178,8 +219,8 @@ func TestWindowProperties(t *testing.T) {
 		for range 60 {
 			minute, second := r.IntN(week), r.IntN(60)
 			now := sunday.AddDate(0, 0, 7*(r.IntN(200)-100)).Add(time.Duration(minute)*time.Minute + time.Duration(second)*time.Second)
-			if w.Open(now) != open[minute] {
-				t.Fatalf("seed %d: %v at %s: open %v; want %v", seed, w, now, w.Open(now), open[minute])
+			if w.Open(now, time.UTC) != open[minute] {
+				t.Fatalf("seed %d: %v at %s: open %v; want %v", seed, w, now, w.Open(now, time.UTC), open[minute])
 			}
 			wait := 0
 			for !open[(minute+wait)%week] {
@@ -189,7 +230,7 @@ func TestWindowProperties(t *testing.T) {
 			if wait > 0 {
 				want = now.Truncate(time.Minute).Add(time.Duration(wait) * time.Minute)
 			}
-			if next := w.Next(now); !next.Equal(want) || !w.Open(next) {
+			if next := w.Next(now, time.UTC); !next.Equal(want) || !w.Open(next, time.UTC) {
 				t.Fatalf("seed %d: %v at %s: next %s; want %s", seed, w, now, next, want)
 			}
 		}

@@ -81,9 +81,13 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 	if u.history, err = history.Open(upgradeDir, m.opt.Log); err != nil {
 		return nil, fmt.Errorf("upgrades: %w", err)
 	}
+	zone, err := time.LoadLocation(m.opt.Config.TimeZone)
+	if err != nil {
+		return nil, fmt.Errorf("upgrades: cairn.time_zone: %w", err)
+	}
 	selector := bootloader.New(bootloader.Dir{Path: bootloader.Mount})
 	selector.Watchdog = u.watchdogRecipe
-	o := upgrade.Options{Settings: m.opt.Upgrades.Upgrade, Engine: upgrade.Engine{
+	o := upgrade.Options{Settings: m.opt.Upgrades.Upgrade, Zone: zone, Engine: upgrade.Engine{
 		Running: u.running, Selector: selector, History: u.history, Slots: upgrade.Partitions(device), Host: u, Services: u, Log: m.opt.Log,
 		DataDisk: dataDisk, Drivers: m.opt.Upgrades.Drivers,
 	}}

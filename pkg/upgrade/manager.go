@@ -22,6 +22,7 @@ import (
 type Options struct {
 	Engine
 	Settings config.Upgrade
+	Zone     *time.Location // the machine's time zone, by which windows open; nil is UTC
 }
 
 // Manager does upgrades, one at a time: an operator's, the cluster's, and those of the machine's own channel. Its methods are

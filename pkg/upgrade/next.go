@@ -35,6 +35,7 @@ const (
 type inputs struct {
 	now      time.Time
 	settings config.Upgrade
+	zone     *time.Location      // of the window
 	order    *nodeupgrade.Wanted // that is not answered yet
 	ruled    bool                // there is an order, answered or not: the cluster decides instead of channel and window
 	leaving  bool                // the restart was asked for
@@ -70,7 +71,7 @@ func (in inputs) next() (action, time.Time) {
 		do, at = doPrepare, latest(ready, in.look)
 	}
 	if in.prepared && (!in.open.Hold || in.open.NoReboot) {
-		if opens := latest(ready, in.settings.Window.Next(in.now)); do == doNothing || !opens.After(at) {
+		if opens := latest(ready, in.settings.Window.Next(in.now, in.zone)); do == doNothing || !opens.After(at) {
 			do, at = doRestart, opens
 		}
 	}

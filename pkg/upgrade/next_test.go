@@ -113,12 +113,16 @@ func TestNext(t *testing.T) {
 		{"interrupted, and failed since", inputs{settings: manual, open: &history.State{}, retry: in(time.Hour)}, doResume, in(time.Hour)},
 		{"prepared by an operator", inputs{settings: manual, open: &history.State{Hold: true}, prepared: true}, doNothing, time.Time{}},
 		{"gone on with, restart in the window", inputs{settings: manual, open: &history.State{}, prepared: true}, doRestart, night},
+		{"the window of its time zone", inputs{settings: manual, zone: time.FixedZone("JST", 9*3600), open: &history.State{}, prepared: true},
+			doRestart, night.Add(-9 * time.Hour)},
 		{"follow the channel at any time", inputs{settings: auto}, doPrepare, now},
 		{"prepared, a look before the window", inputs{settings: auto, open: &history.State{}, prepared: true, look: in(time.Hour)}, doPrepare, in(time.Hour)},
 		{"prepared, the window before a look", inputs{settings: auto, open: &history.State{}, prepared: true, look: in(24 * time.Hour)}, doRestart, night},
 		{"restarting", inputs{settings: auto, order: wanted, leaving: true}, doNothing, time.Time{}},
 	} {
-		tt.s.now = now
+		if tt.s.now = now; tt.s.zone == nil {
+			tt.s.zone = time.UTC
+		}
 		if do, at := tt.s.next(); do != tt.do || !at.Equal(tt.at) {
 			t.Errorf("%s: %s at %s; want %s at %s", tt.name, do, at, tt.do, tt.at)
 		}

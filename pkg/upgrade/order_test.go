@@ -226,6 +226,8 @@ func TestState(t *testing.T) {
 		pending bool
 	}{
 		{"nothing", state{}, nodeupgrade.State{Phase: nodeupgrade.Idle}, false},
+		{"in UTC", state{zone: time.UTC}, nodeupgrade.State{Phase: nodeupgrade.Idle}, false},
+		{"in a time zone", state{zone: time.FixedZone("Asia/Tokyo", 9*3600)}, nodeupgrade.State{Phase: nodeupgrade.Idle, TimeZone: "Asia/Tokyo"}, false},
 		{"an operator's", state{prepared: "1.1.0"}, nodeupgrade.State{Phase: nodeupgrade.Prepared}, false},
 		{"on trial", state{slots: trial, order: wanted}, nodeupgrade.State{Phase: nodeupgrade.Trial, Order: "7"}, true},
 		{"new", state{order: wanted}, nodeupgrade.State{Phase: nodeupgrade.Preparing, Order: "7"}, true},

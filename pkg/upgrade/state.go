@@ -1,6 +1,7 @@
 package upgrade
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -20,6 +21,7 @@ const (
 // next both follow from it, so a daemon that starts again goes on as before.
 type state struct {
 	running  Running
+	zone     *time.Location
 	slots    slot.State
 	open     *history.State // the upgrade that was begun and has not ended
 	openFor  string         // ID of the order that open answers, if the cluster has wanted it
@@ -42,7 +44,8 @@ type state struct {
 func (m *Manager) state() (state, error) {
 	m.mu.Lock()
 	s := state{
-		running: m.o.Running, problem: m.auto.problem, retry: m.auto.retry, seen: m.node.seen, order: m.node.order, refused: m.node.refused,
+		running: m.o.Running, zone: cmp.Or(m.o.Zone, time.UTC),
+		problem: m.auto.problem, retry: m.auto.retry, seen: m.node.seen, order: m.node.order, refused: m.node.refused,
 		writing: m.job != nil && m.job.writes, percent: m.progress.Percent, draining: m.draining, leaving: m.leaving,
 	}
 	m.mu.Unlock()
@@ -80,7 +83,8 @@ func (s state) inputs(settings config.Upgrade, alone bool) inputs {
 	// Before the Node was seen nobody knows what the cluster wants. What it ordered before is not this machine's to finish.
 	ruled := s.order != nil || !s.seen && (s.openFor != "" || settings.Auto && !alone)
 	in := inputs{
-		now: time.Now(), settings: settings, ruled: ruled, orphan: s.orphan(), leaving: s.leaving || s.draining, prepared: s.prepared != "", retry: s.retry,
+		now: time.Now(), settings: settings, zone: s.zone, ruled: ruled, orphan: s.orphan(),
+		leaving: s.leaving || s.draining, prepared: s.prepared != "", retry: s.retry,
 	}
 	switch {
 	case s.open == nil:
@@ -98,6 +102,9 @@ func (s state) inputs(settings config.Upgrade, alone bool) inputs {
 // report is what the cluster is told, but for the time.
 func (s state) report() nodeupgrade.State {
 	t := nodeupgrade.State{Phase: nodeupgrade.Idle, Version: s.running.Version, Slot: s.running.Slot}
+	if name := s.zone.String(); name != "UTC" {
+		t.TimeZone = name
+	}
 	if s.order != nil {
 		t.Order = s.order.ID
 	}

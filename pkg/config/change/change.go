@@ -41,7 +41,7 @@ var live = []struct {
 	{"write_files", Files, "containerd"}, // for k3s's registries.yaml
 	{"cairn.network.authorities", Files, "containerd control cairnd"},
 	{"cairn.environment", Files, "containerd control node cairnd"},
-	{"cairn.time_zone", Files, "cairnd"}, // for the schedule of backups
+	{"cairn.time_zone", Files, "cairnd"}, // for the schedule of backups and the window of upgrades
 	{"ssh_authorized_keys", Keys, "cairnd"},
 	{"cairn.dns_nameservers cairn.network.nameservers cairn.network.search", Names, "dns"},
 	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns cairnd"}, // for its links, which would time out first

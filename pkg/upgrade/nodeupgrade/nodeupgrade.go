@@ -74,6 +74,8 @@ type State struct {
 	Phase   Phase     `json:"phase"`
 	Version string    `json:"version"` // that runs
 	Slot    slot.Slot `json:"slot"`    // that runs
+	// TimeZone is the machine's cairn.time_zone, by which its window opens; "" is UTC.
+	TimeZone string `json:"time_zone,omitempty"`
 	// Percent is how far Preparing is.
 	Percent int `json:"percent,omitempty"`
 	// Reason is a word in CamelCase and Message a sentence for people, of Failed. Preparing and Prepared may have a Message as

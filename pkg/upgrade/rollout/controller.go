@@ -197,9 +197,9 @@ func (c *Controller) next(w *world) time.Duration {
 		}
 		if r.Status.Phase != Done && r.Status.Phase != Refused {
 			sooner(look)
-			if opens := r.Spec.Window.Next(w.now); opens.After(w.now) {
-				sooner(opens.Sub(w.now))
-			}
+		}
+		if r.nextWindow.After(w.now) {
+			sooner(r.nextWindow.Sub(w.now))
 		}
 	}
 	if w.storeBlocks {

@@ -278,13 +278,8 @@ func (t *turn) prepare() {
 
 // restart orders the next machines to restart.
 func (t *turn) restart() Phase {
-	if !t.Spec.Window.Open(t.world.now) {
-		t.hold(ordered)
-		if t.count(NodePrepared) > 0 {
-			t.waits = append(t.waits, "the window opens "+t.Spec.Window.Next(t.world.now).UTC().Format("Mon 2006-01-02 15:04 MST"))
-		}
-		return t.going()
-	}
+	t.hold(func(m *member) bool { return ordered(m) && !t.open(m) })
+	t.awaitWindows()
 	next := t.nextAgents()
 	if server := t.nextServer(); server != nil {
 		next = append(next, server)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	_ "time/tzdata" // as in the control plane
 
 	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
 	"github.com/google/go-cmp/cmp"
@@ -117,7 +118,7 @@ func (s *shop) online(name string, online bool) {
 
 // machine has a machine be somewhere, in answer to the order that it has.
 func (s *shop) machine(n *node, phase nodeupgrade.Phase, reason string) {
-	st := nodeupgrade.State{Order: n.state.Order, Phase: phase, Version: n.state.Version, Since: s.now, Reason: reason}
+	st := nodeupgrade.State{Order: n.state.Order, Phase: phase, Version: n.state.Version, Since: s.now, Reason: reason, TimeZone: n.state.TimeZone}
 	if n.wanted != nil {
 		st.Order = n.wanted.ID
 	}
@@ -323,6 +324,8 @@ func (s *shop) do(line string) string {
 		st := *n.state
 		st.Message = strings.Join(word[2:], " ")
 		n.state = &st
+	case "zone": // NAME ZONE
+		s.node(word[1]).state.TimeZone = word[2]
 	case "silent": // NAME: its daemon does not run
 		s.silent = append(s.silent, word[1])
 	case "answers": // NAME
@@ -461,6 +464,18 @@ func (s *shop) chance(r *rand.Rand) {
 		s.machine(n, nodeupgrade.Failed, "Health")
 	case phase != "":
 		s.machine(n, phase, "")
+	}
+}
+
+// TestWakesForWindow has the controller look again when the window opens in the machine's time zone.
+func TestWakesForWindow(t *testing.T) {
+	s := newShop(t)
+	s.add("srv-1", "server", "1.0.0", nil).state.TimeZone = "Asia/Tokyo"
+	s.upgrade("spring", []string{"version=1.1.0", "window=10:05"})
+	s.run(10)
+	want := time.Date(2026, 12, 14, 1, 5, 0, 0, time.UTC)
+	if got := s.now.Add(New(Options{}).next(s.world)); !got.Equal(want) {
+		t.Errorf("it looks again at %s; want %s", got, want)
 	}
 }
 

@@ -15,7 +15,7 @@ const voter = "voter"
 func (t *turn) nextServer() *member {
 	var ready []*member
 	for _, m := range t.members {
-		if m.server && m.phase == NodePrepared {
+		if m.server && t.due(m) {
 			ready = append(ready, m)
 		}
 	}
@@ -106,7 +106,7 @@ func (t *turn) nextAgents() []*member {
 		if slices.Contains(underWay, m.phase) && !(ordered(m) && t.late(m.node, patience)) {
 			away++
 		}
-		if m.phase == NodePrepared {
+		if t.due(m) {
 			ready = append(ready, m)
 		}
 	}

@@ -77,7 +77,7 @@ spec:
                 - rule: "type(self) == int ? self >= 1 : self.matches('^([1-9][0-9]?|100)%$')"
                   message: "want a number from 1 on, or a percentage from 1% to 100%"
               window:
-                description: "When machines may restart, in UTC. They prepare at any time. Default: always."
+                description: "When machines may restart, each in its own cairn.time_zone. They prepare at any time. Default: always."
                 type: object
                 required: [start, duration]
                 properties:
@@ -92,7 +92,7 @@ spec:
                     maxLength: 5
                     x-kubernetes-validations:
                     - rule: self.matches('^([01][0-9]|2[0-3]):[0-5][0-9]$')
-                      message: "want a time of day in UTC such as 02:00"
+                      message: "want a time of day such as 02:00"
                   duration:
                     description: How long it stays open, from 10m to 24h.
                     type: string

@@ -33,6 +33,8 @@ type rollout struct {
 	target string // the version to roll out; "" while it is not known
 	// unread is why the channel could not be read last time, "" if it could be, or if there is none.
 	unread string
+	// nextWindow is when the next window opens that a machine waits for; zero if none waits. decide sets it.
+	nextWindow time.Time
 }
 
 // node is what the cluster knows of a machine.
