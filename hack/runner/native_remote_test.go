@@ -159,6 +159,7 @@ func (o office) testLevels(t *testing.T) {
 	o.does(t, "view", "ls", `^(?:[^s]\S*\n)+$`) // no backup, and no part of one
 	o.does(t, "view", "cairnctl --node hub restart dns", `needs the level operate`)
 	o.does(t, "operate", "cairnctl --node hub store snapshot", `^Snapshot snapshot-`)
+	o.does(t, "operate", "cairnctl --node hub rollback", `cannot be upgraded: it has no slots`)
 	o.does(t, "nobody", "cairnctl --node hub status", `(?s)"nobody" cannot create.*cairn:machine-view.*exit 1`)
 	o.does(t, "local", "cairnctl --node till-2 config apply --dry-run", `No setting differs.\n$`)
 	o.does(t, "local", "cairnctl --node hub version", `"local" cannot create`)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"strings"
@@ -99,7 +100,10 @@ func (c Client) request(ctx context.Context, method string, to *url.URL, body io
 		if inner, ok := errors.AsType[*url.Error](err); ok {
 			err = inner.Err // without the long URL
 		}
-		return nil, fmt.Errorf("the API server at %s is %w: %w", c.Server.Host, ErrUnreachable, err)
+		if _, ofNetwork := errors.AsType[net.Error](err); ofNetwork || errors.Is(err, io.EOF) {
+			return nil, fmt.Errorf("the API server at %s is %w: %w", c.Server.Host, ErrUnreachable, err)
+		}
+		return nil, fmt.Errorf("ask the API server at %s: %w", c.Server.Host, err) // such as a login plug-in that fails
 	}
 	if answer.StatusCode != http.StatusOK {
 		defer answer.Body.Close()

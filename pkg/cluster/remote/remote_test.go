@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -66,6 +67,21 @@ func TestRun(t *testing.T) {
 		code, err := client.Run(t.Context(), "till", Command{Args: []string{"logs", "a b", ""}, Stdout: &out, Stderr: &errs})
 		if code != tt.code || !errors.Is(err, tt.err) || out.String() != tt.out || errs.String() != tt.errs {
 			t.Errorf("%s: Run = %d, %v, with %d bytes and %q", tt.name, code, err, out.Len(), errs.String())
+		}
+	}
+}
+
+// failing is a transport that cannot send a request.
+type failing struct{ err error }
+
+func (f failing) RoundTrip(*http.Request) (*http.Response, error) { return nil, f.err }
+
+func TestFailedLoginIsNoOutage(t *testing.T) {
+	for cause, unreachable := range map[error]bool{errors.New("getting credentials: no plug-in"): false, &net.OpError{Op: "dial", Err: io.ErrClosedPipe}: true} {
+		client := clientOf(nil)
+		client.HTTP.Transport = failing{cause}
+		if _, err := client.Nodes(t.Context()); !errors.Is(err, cause) || errors.Is(err, ErrUnreachable) != unreachable {
+			t.Errorf("Nodes = %v; want unreachable: %v", err, unreachable)
 		}
 	}
 }

@@ -67,6 +67,10 @@ func TestPod(t *testing.T) {
 		{"no Secret", 0, waits("CreateContainerConfigError", `secret "db" not found`), "", `app cannot start: secret "db" not found`},
 		{"pauses", 0, waits("CrashLoopBackOff", ""), "", "ends again and again. See `kubectl -n shop logs web -c app`."},
 		{"between pauses", 0, ended("OOMKilled", 3), "", "runs out of memory"},
+		{"prints a secret", 0, func(p *corev1.Pod) {
+			ended("Error", 3)(p)
+			p.Status.ContainerStatuses[0].State.Terminated.Message = "password=tulip"
+		}, "", "ends again and again, with exit code"},
 		{"ended once", 0, ended("Error", 0), "", ""},
 		{"after a power cut", 0, ended("Unknown", 3), "", ""},
 		{"waits for its claim", time.Second, unschedulable, "", ""},

@@ -151,7 +151,7 @@ func crashes(container string, last *corev1.ContainerStateTerminated) string {
 		return text
 	case last.Reason == "OOMKilled":
 		return text + ", because it runs out of memory"
-	case last.Message != "":
+	case last.Reason == "StartError" && last.Message != "": // other messages are the container's own output, which a viewer must not read
 		return fmt.Sprintf("%s: %.300s", text, last.Message)
 	}
 	return fmt.Sprintf("%s, with exit code %d", text, last.ExitCode)

@@ -30,7 +30,9 @@ import (
 const (
 	// mostCommands bounds the commands of one level that run at a time. Each takes about 12 MiB. The levels count apart, so that
 	// viewers cannot lock an administrator out.
-	mostCommands = 6
+	mostCommands = 8
+	// mostOfUser keeps one user from taking all of these.
+	mostOfUser = 4
 	// orphanLimit is how long a command may continue without its caller. Then it gets SIGTERM.
 	orphanLimit = time.Hour
 	// stopGrace is how long commands may take to tell their result when cairnd stops, as it does for "config apply".
@@ -51,6 +53,7 @@ type Runner struct {
 
 // job is a request that is being answered.
 type job struct {
+	user   string
 	level  remote.Level
 	hangUp context.CancelFunc // tells the command that nobody waits for it
 }
@@ -65,7 +68,7 @@ func (r *Runner) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 	wanted, hangUp := context.WithCancel(req.Context())
 	defer hangUp()
-	j := &job{level: level, hangUp: hangUp}
+	j := &job{user: user, level: level, hangUp: hangUp}
 	if err := r.admit(j); err != nil {
 		http.Error(w, err.Error(), http.StatusTooManyRequests)
 		return
@@ -101,14 +104,20 @@ func (r *Runner) admit(j *job) error {
 	if r.stopping {
 		return errors.New("cairnd is stopping; try again in a moment")
 	}
-	same := 0
+	ofUser, ofLevel := 0, 0
 	for other := range r.running {
+		if other.user == j.user {
+			ofUser++
+		}
 		if other.level == j.level {
-			same++
+			ofLevel++
 		}
 	}
-	if same >= mostCommands {
-		return fmt.Errorf("%d commands of the level %s are running already; try again when one has ended", same, j.level)
+	switch {
+	case ofUser >= mostOfUser:
+		return fmt.Errorf("%d commands of %s are running already; try again when one has ended", ofUser, j.user)
+	case ofLevel >= mostCommands:
+		return fmt.Errorf("%d commands of the level %s are running already; try again when one has ended", ofLevel, j.level)
 	}
 	if r.running == nil {
 		r.running = map[*job]bool{}

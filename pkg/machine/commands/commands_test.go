@@ -3,6 +3,7 @@ package commands
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
@@ -97,22 +98,36 @@ func TestCommandOutlivesItsCaller(t *testing.T) {
 	}
 }
 
-func TestViewersCannotLockOut(t *testing.T) {
+func TestNobodyLocksOthersOut(t *testing.T) {
 	r, dir := shell(t), t.TempDir()
-	codes := make(chan string)
-	for i := range mostCommands {
-		mark := filepath.Join(dir, string(rune('a'+i)))
-		go func() {
-			_, got := serve(r, request(t.Context(), remote.View, nil, "touch "+mark+"; exec sleep 600"))
-			codes <- got[remote.Exit]
-		}()
-		awaitFile(t, mark)
+	as := func(user string, level remote.Level, script string) (int, map[remote.Kind]string) {
+		req := request(t.Context(), level, nil, script)
+		req.Header.Set(remote.UserHeader, user)
+		return serve(r, req)
 	}
-	for level, want := range map[remote.Level]int{remote.View: http.StatusTooManyRequests, remote.Admin: http.StatusOK} {
-		if code, _ := serve(r, request(t.Context(), level, nil, "true")); code != want {
-			t.Errorf("one more command of the level %s: status %d; want %d", level, code, want)
+	codes := make(chan string)
+	follow := func(user string) {
+		for i := range mostOfUser {
+			mark := filepath.Join(dir, fmt.Sprint(user, i))
+			go func() {
+				_, got := as(user, remote.View, "touch "+mark+"; exec sleep 600")
+				codes <- got[remote.Exit]
+			}()
+			awaitFile(t, mark)
 		}
 	}
+	expect := func(user string, level remote.Level, want int) {
+		t.Helper()
+		if code, _ := as(user, level, "true"); code != want {
+			t.Errorf("one more command of %s: status %d; want %d", user, code, want)
+		}
+	}
+	follow("ana")
+	expect("ana", remote.View, http.StatusTooManyRequests)
+	expect("cem", remote.View, http.StatusOK)
+	follow("ben")
+	expect("cem", remote.View, http.StatusTooManyRequests)
+	expect("boss", remote.Admin, http.StatusOK)
 	r.Stop()
 	for range mostCommands {
 		if code := <-codes; code != "\x81" {

@@ -57,6 +57,8 @@ const (
 	maxBody      = 4 << 10
 )
 
+var errNoUpgrades = errors.New("this machine cannot be upgraded: it has no slots, or is no node; see `cairnctl status` and `cairnctl logs cairnd`")
+
 // Serve answers on ln until ctx ends; running requests, followed logs too, end with it.
 func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	srv := &http.Server{
@@ -90,6 +92,10 @@ func (s *Server) handler(ctx context.Context) http.Handler {
 	}
 	if s.Upgrades != nil {
 		s.handleUpgrades(ctx, mux)
+	} else {
+		for _, path := range []string{"/v1/upgrade", "/v1/upgrade/", "/v1/rollback"} {
+			mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { s.fail(w, http.StatusNotFound, errNoUpgrades) })
+		}
 	}
 	return http.MaxBytesHandler(mux, maxBody)
 }

@@ -213,6 +213,8 @@ func explain(ctx context.Context, node string, err error) string {
 		return node + " has no link to this server: it is off, cut off from the network, or its cairnd is not running"
 	case errors.Is(context.Cause(ctx), errSilent):
 		return fmt.Sprintf("%s is silent: %v", node, errSilent)
+	case ctx.Err() != nil:
+		return "the server has ended the session: the kubeconfig was revoked, or its CA was replaced"
 	}
 	return fmt.Sprintf("the link of %s has ended (%v)", node, err)
 }
