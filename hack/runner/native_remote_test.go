@@ -79,10 +79,14 @@ func (o office) command(ctx context.Context, user, line string) *exec.Cmd {
 	return cmd
 }
 
+// asides may come at any place: as with ssh, standard output and standard error can overtake each other.
+var asides = regexp.MustCompile(`(?m)^(warning: |Waiting for ).*\n`)
+
 // try runs a line of the shell as user, and returns an error unless its output matches pattern. If the line fails, the output
 // ends with "exit CODE".
 func (o office) try(ctx context.Context, user, line, pattern string) (string, error) {
 	out, err := o.command(ctx, user, "{ "+line+"\n} || echo exit $?").CombinedOutput()
+	out = asides.ReplaceAll(out, nil)
 	if err == nil && !regexp.MustCompile(pattern).Match(out) {
 		err = fmt.Errorf("%s runs %s, which prints\n%s\nwant %s", user, line, out, pattern)
 	}
@@ -130,7 +134,7 @@ func (o office) testMend(t *testing.T) {
 	again.config = strings.Replace(again.config, "=200", "=90", 1)
 	o.mustStart(again)
 	o.shows(t, "view", "cairnctl --node till-1 status", `^All is well`)
-	o.does(t, "view", "cairnctl --node till-1 logs node --previous --lines -1", `^Kept by .* reboot at `)
+	o.does(t, "view", "cairnctl --node till-1 logs init --previous", `(?m)^Kept by .* reboot at `)
 	o.does(t, "view", "cairnctl --node till-1 support", `Saved as cairn-support-till-1-\w+\.tar\.gz\.\n$`)
 	o.does(t, "view", "tar -xzf cairn-support-*.tar.gz && cat cairn-support-*/status.txt cairn-support-*/config/show.txt",
 		`(?s)Host +till-1,.*image-gc-high-threshold=90`)
@@ -197,6 +201,7 @@ func (o office) testFollow(t *testing.T) {
 	for !found && lines.Scan() {
 		found = strings.Contains(lines.Text(), `user=operate level=operate command="config generations"`)
 	}
+	must(t, lines.Err())
 	if !found {
 		t.Error("the followed log lacks the operator's command")
 	}
@@ -242,15 +247,15 @@ func (o office) testTry(t *testing.T) {
 	o.write(t, "cut.yaml", strings.NewReplacer("10.88.0.172", "10.77.0.172", "gateway: 10.88.", "gateway: 10.77.").Replace(good))
 	o.shows(t, "view", "cairnctl --node till-1 version", `^\d`)
 	// The answer arrives late if the old address is back before the server gives up.
-	o.does(t, "ana", "cairnctl --node till-1 config apply cut.yaml --try 10s", `(?s)10\.77\.0\.172.*comes back in 10s`)
+	o.does(t, "ana", "cairnctl --node till-1 config apply cut.yaml --try 10s", `(?s)10\.77\.0\.172.*comes back in 10s|comes back in 10s.*10\.77\.0\.172`)
 	_, _, err := o.machine("till-1").Console().Wait(within(t, time.Minute), regexp.MustCompile(`the old one comes back`), 0)
 	must(t, err)
 	o.shows(t, "view", "cairnctl --node till-1 status", `(?s)^All is well.*Config +generation.*10\.88\.0\.172`)
 
 	// A new address that works can be confirmed.
 	o.write(t, "moved.yaml", strings.Replace(good, "10.88.0.172", "10.88.0.174", 1))
-	o.does(t, "ana", "timeout 5 cairnctl --node till-1 config apply moved.yaml --try 5m", `10\.88\.0\.174`)
-	o.shows(t, "view", "timeout 5 cairnctl --node till-1 status", `(?s)ON TRIAL.*10\.88\.0\.174`)
+	o.does(t, "ana", "timeout 15 cairnctl --node till-1 config apply moved.yaml --try 5m", `10\.88\.0\.174`)
+	o.shows(t, "view", "timeout 15 cairnctl --node till-1 status", `(?s)ON TRIAL.*10\.88\.0\.174`)
 	o.does(t, "ana", "cairnctl --node till-1 config confirm", `is confirmed`)
 }
 
