@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"math/big"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
@@ -528,7 +529,7 @@ func makeNode(t *testing.T, client kubernetes.Interface) {
 func deploy(t *testing.T, client kubernetes.Interface, name string) {
 	t.Helper()
 	labels := map[string]string{"app": name}
-	_, err := client.AppsV1().Deployments("default").Create(t.Context(), &appsv1.Deployment{
+	deployment := &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
 		Spec: appsv1.DeploymentSpec{
 			Selector: &metav1.LabelSelector{MatchLabels: labels},
@@ -540,8 +541,12 @@ func deploy(t *testing.T, client kubernetes.Interface, name string) {
 				},
 			},
 		},
-	}, metav1.CreateOptions{})
-	if err != nil {
+	}
+	_, err := client.AppsV1().Deployments("default").Create(t.Context(), deployment, metav1.CreateOptions{})
+	if errors.Is(err, net.ErrClosed) { // the client closes its connections whenever its short certificate is renewed
+		_, err = client.AppsV1().Deployments("default").Create(t.Context(), deployment, metav1.CreateOptions{})
+	}
+	if err != nil && !apierrors.IsAlreadyExists(err) {
 		t.Fatal(err)
 	}
 	begin := time.Now()
