@@ -489,7 +489,8 @@ func TestSilence(t *testing.T) {
 		return l.Addr().String()
 	}
 	silent := listen(func(net.Conn) {})
-	hangs := httptest.NewUnstartedServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }))
+	// It must outlast the request: a handler that returns sends status 200, which a client that gives up may still read.
+	hangs := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-t.Context().Done() }))
 	hangs.StartTLS()
 	t.Cleanup(hangs.Close)
 	for _, tt := range []struct{ name, address, want string }{
