@@ -1,15 +1,12 @@
 package machine
 
 import (
-	"cmp"
 	"context"
-	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
-	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/redact"
 	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
 	"github.com/cairn-os/cairn/pkg/machine/verdictwatch"
@@ -39,10 +36,7 @@ func (m *Machine) ownVerdict(ctx context.Context) (status.Verdict, bool) {
 		return status.Verdict{}, false
 	}
 	cluster := m.membership().Settings
-	for _, address := range st.Addresses {
-		lan, _ := netip.ParsePrefix(address.Prefix) // an invalid one overlaps nothing
-		st.Overlap = cmp.Or(st.Overlap, config.Overlap(lan, slices.Concat(cluster.PodCIDRs, cluster.ServiceCIDRs)))
-	}
+	st.Overlap = st.OverlapWith(slices.Concat(cluster.PodCIDRs, cluster.ServiceCIDRs))
 	return st.Judge(), true
 }
 

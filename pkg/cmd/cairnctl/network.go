@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"net"
-	"net/netip"
 	"path/filepath"
 	"slices"
 	"time"
@@ -14,7 +13,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // overlap says which network of the machine overlaps one of its cluster, or returns "".
@@ -23,13 +21,7 @@ func (n node) overlap(st status.Status) string {
 	if err != nil || st.Role == roleWitness {
 		return ""
 	}
-	for _, address := range st.Addresses {
-		lan, _ := netip.ParsePrefix(address.Prefix) // an invalid one overlaps nothing
-		if text := config.Overlap(lan, slices.Concat(member.Settings.PodCIDRs, member.Settings.ServiceCIDRs)); text != "" {
-			return text
-		}
-	}
-	return ""
+	return st.OverlapWith(slices.Concat(member.Settings.PodCIDRs, member.Settings.ServiceCIDRs))
 }
 
 // nameServers returns the machine's name servers.

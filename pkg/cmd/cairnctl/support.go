@@ -15,7 +15,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
-	"golang.org/x/term"
 
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -44,14 +43,14 @@ func supportCommand(n node) *cobra.Command {
 	}
 	file := cmd.Flags().String("file", "", "write to the new file `PATH`, or - for standard output; default: one in the working directory")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if out, ok := cmd.OutOrStdout().(*os.File); ok && *file == "-" && term.IsTerminal(int(out.Fd())) {
+		if *file == standardStream && isTerminal(cmd.OutOrStdout()) {
 			return usageError{errors.New("standard output is a terminal: redirect it to a file")}
 		}
 		if err := n.present(); err != nil {
 			return err
 		}
 		bundle := n.bundle(cmd)
-		if *file == "-" {
+		if *file == standardStream {
 			return writeBundle(cmd, bundle, cmd.OutOrStdout())
 		}
 		return saveBundle(cmd, bundle, *file)
