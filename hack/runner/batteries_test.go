@@ -23,11 +23,17 @@ func patience(m Machine) time.Duration {
 }
 
 // shows runs a command line until its output, errors included, matches a pattern.
-func shows(t *testing.T, m Machine, line, pattern string) (out string) {
+func shows(t *testing.T, m Machine, line, pattern string) string {
+	t.Helper()
+	return showsWithin(t, patience(m), func() Machine { return m }, line, pattern)
+}
+
+// showsWithin is shows with a time limit of its own. It calls machine before each attempt.
+func showsWithin(t *testing.T, limit time.Duration, machine func() Machine, line, pattern string) (out string) {
 	t.Helper()
 	want := regexp.MustCompile(pattern)
-	if err := pollSlowly(within(t, patience(m)), line+" shows "+pattern, func(ctx context.Context) error {
-		text, err := m.Run(ctx, "{ "+line+"\n} 2>&1; true")
+	if err := pollSlowly(within(t, limit), machine().Name()+": "+line+" shows "+pattern, func(ctx context.Context) error {
+		text, err := machine().Run(ctx, "{ "+line+"\n} 2>&1; true")
 		if err != nil {
 			return err
 		}

@@ -158,20 +158,9 @@ func (c *chain) addManifest(t *testing.T, machine, name, text string) {
 }
 
 // shows is like the function of that name, for a machine that may restart meanwhile.
-func (c *chain) shows(t *testing.T, machine, line, pattern string) (out string) {
+func (c *chain) shows(t *testing.T, machine, line, pattern string) string {
 	t.Helper()
-	want := regexp.MustCompile(pattern)
-	if err := pollSlowly(within(t, 4*time.Minute), machine+": "+line+" shows "+pattern, func(ctx context.Context) error {
-		text, err := c.machine(machine).Run(ctx, "{ "+line+"\n} 2>&1; true")
-		if err != nil {
-			return err
-		}
-		out = strings.TrimSpace(text)
-		return unless(want.MatchString(out), "it shows:")
-	}); err != nil {
-		t.Fatalf("%v\n%s", err, out)
-	}
-	return out
+	return showsWithin(t, 4*time.Minute, func() Machine { return c.machine(machine) }, line, pattern)
 }
 
 // explain logs what the engines say, if the test has failed.
