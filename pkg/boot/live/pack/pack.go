@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
+	"strings"
 
 	"github.com/u-root/u-root/pkg/cpio"
 	"golang.org/x/sys/unix"
@@ -101,4 +103,17 @@ func Write(w io.Writer, pieces []Piece) error {
 		return err
 	}
 	return cpio.WriteTrailer(out)
+}
+
+// Read returns the pieces of an initramfs that Write made.
+func Read(initramfs io.ReaderAt) (all []Piece, err error) {
+	err = cpio.ForEachRecord(cpio.Newc.Reader(initramfs), func(r cpio.Record) error {
+		if r.Name == live.Dir {
+			return nil
+		}
+		offset, err := strconv.ParseInt(strings.TrimPrefix(r.Name, live.Dir+"/"), 10, 64)
+		all = append(all, Piece{offset, io.NewSectionReader(r, 0, int64(r.FileSize))})
+		return err
+	})
+	return all, err
 }
