@@ -29,8 +29,23 @@ func DevelopmentKeys(c *cache.Cache) (keys *signing.Keys, dir string, err error)
 			return nil, "", fmt.Errorf("make development keys: %w", err)
 		}
 	}
+	if err := addSecureBootKey(dir); err != nil {
+		return nil, "", err
+	}
 	keys, err = signing.Open(dir)
 	return keys, dir, err
+}
+
+// addSecureBootKey completes development keys that an earlier version of this program made.
+func addSecureBootKey(dir string) error {
+	file := filepath.Join(dir, signing.SecureBootFile)
+	if exists(file) {
+		return nil
+	}
+	if err := signing.MakeSecureBootKey(dir, time.Now()); err != nil && !errors.Is(err, fs.ErrExist) { // another build may have been faster
+		return err
+	}
+	return inherit(file)
 }
 
 // developmentDir returns the folder of the development keys: $XDG_DATA_HOME/cairn/release-keys, else

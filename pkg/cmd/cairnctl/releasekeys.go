@@ -21,7 +21,7 @@ secret. Machines learn of the change with your next release, or with "cairnctl r
 
 func releaseKeysCommand() *cobra.Command {
 	cmd := group("keys", "Make and replace the keys that sign releases", releaseKeysLong,
-		releaseKeysInitCommand(), releaseKeysRotateCommand(), releaseKeysSignCommand())
+		releaseKeysInitCommand(), releaseKeysRotateCommand(), releaseKeysSignCommand(), releaseKeysSecureBootCommand())
 	cmd.Example = `  cairnctl release keys init keys --roots 3 --threshold 2   then move keys/root-*.key away
   ./build.sh release --keys keys
   cairnctl release keys rotate keys --role timestamp        a key was lost, or somebody may have copied it
@@ -48,6 +48,27 @@ func releaseKeysInitCommand() *cobra.Command {
 	cmd.Flags().IntVar(&roots, "roots", 3, "how many root keys to make")
 	cmd.Flags().IntVar(&threshold, "threshold", 2, "how many of them must sign a change")
 	return cmd
+}
+
+func releaseKeysSecureBootCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "secure-boot DIR",
+		Short: "Add the Secure Boot key to keys that lack it",
+		Long: "Add the key that signs GRUB for PCs to a folder of keys that an earlier version of Cairn made. \"init\" makes it for new folders.\n" +
+			"Each PC with Secure Boot enrols its certificate once: see \"cairnctl help secure-boot\".",
+		Example: "  cairnctl release keys secure-boot keys",
+		Args:    usage(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if _, err := signing.OpenPart(args[0]); err != nil {
+				return err
+			}
+			if err := signing.MakeSecureBootKey(args[0], time.Now()); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "Made %s in %s. Back it up with the other keys.\n", signing.SecureBootFile, args[0])
+			return err
+		},
+	}
 }
 
 func releaseKeysRotateCommand() *cobra.Command {

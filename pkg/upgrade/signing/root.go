@@ -44,6 +44,9 @@ func Init(dir string, roots, threshold int, now time.Time) error {
 			return err
 		}
 	}
+	if err := MakeSecureBootKey(dir, now); err != nil && !errors.Is(err, fs.ErrExist) { // the owner may bring one
+		return err
+	}
 	if err := writeNext(dir, root); err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@
 //	root-1.key, root-2.key ...                       the same, numbered; to be moved away
 //	1.root.json, 2.root.json ...                     root's metadata, signed by a threshold of keys
 //	next.root.json                                   the following one, as long as signatures lack
+//	secure-boot.pem                                  an RSA key and its certificate, 0600; no part of TUF: it signs GRUB for PCs
 //
 // The newest root metadata is the trust anchor that a root file system carries:
 // a machine follows the chain from there, each link signed by a threshold of the
