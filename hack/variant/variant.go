@@ -32,6 +32,8 @@ type Variant struct {
 	Kernel string
 	// Cmdline is added to the kernel's command line.
 	Cmdline string
+	// OtherGRUB gives a PC's release a GRUB that prints OtherGRUBSays first. The development keys sign it.
+	OtherGRUB bool
 }
 
 // Make makes the images of a variant of built in the folder dir. The Output names only what a release directory is made of.
@@ -53,11 +55,15 @@ func Make(ctx context.Context, built *image.Output, v Variant, dir string) (*ima
 	if err := v.edit(tree, info); err != nil {
 		return nil, fmt.Errorf("variant %s: %w", v.Version, err)
 	}
+	selector, err := v.selector(ctx, c, archive, built, tree)
+	if err != nil {
+		return nil, fmt.Errorf("variant %s: %w", v.Version, err)
+	}
 	root, err := rootfs.Repack(ctx, c, archive, tree, dir)
 	if err != nil {
 		return nil, fmt.Errorf("variant %s: %w", v.Version, err)
 	}
-	boot, err := v.boot(ctx, built, root, dir)
+	boot, err := v.boot(ctx, built, selector, root, dir)
 	if err != nil {
 		return nil, fmt.Errorf("variant %s: %w", v.Version, err)
 	}
@@ -91,16 +97,15 @@ func replace(path string, data []byte) error {
 }
 
 // boot makes the boot image from the files of the built one.
-func (v Variant) boot(ctx context.Context, built *image.Output, root *rootfs.Root, dir string) (string, error) {
-	efi := built.Target.EFI
+func (v Variant) boot(ctx context.Context, built *image.Output, selector grub.Images, root *rootfs.Root, dir string) (string, error) {
 	files := map[string][]byte{}
-	for _, name := range []string{"vmlinuz", "initramfs.img", "slot.env", efi} {
+	for _, name := range []string{"vmlinuz", "initramfs.img", "slot.env"} {
 		data, err := imagefile.ReadFile(built.Disk, partition.BootA, name)
 		if err != nil {
 			return "", err
 		}
 		files[name] = data
-		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), data, 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o644); err != nil {
 			return "", err
 		}
 	}
@@ -114,7 +119,7 @@ func (v Variant) boot(ctx context.Context, built *image.Output, root *rootfs.Roo
 	}
 	s := disk.Spec{
 		Recipe: disk.Recipe{Cmdline: strings.Join(append(fields[2:], strings.Fields(v.Cmdline)...), " ")},
-		GRUB:   grub.Images{EFI: files[efi], EFIPath: efi}, Kernel: filepath.Join(dir, "vmlinuz"), Initramfs: filepath.Join(dir, "initramfs.img"),
+		GRUB:   selector, Kernel: filepath.Join(dir, "vmlinuz"), Initramfs: filepath.Join(dir, "initramfs.img"),
 		RootImage: root.Image, RootHash: root.RootHash, RootBlocks: root.Blocks, Version: v.Version, Epoch: time.Unix(built.Release.BuildTime, 0),
 	}
 	if v.Kernel != "" {

@@ -17,6 +17,9 @@ import (
 const (
 	ArgumentsFile = "cairn/args.env"    // cairn.kernel_args, and how often GRUB still tries them
 	ConsoleFile   = "cairn/console.env" // cairn.serial_console
+	// EncryptionFile has sealed=yes on a machine whose TPM holds the data partition's key. GRUB then adds cairn.sealed to the command
+	// line, and starts nothing that the TPM has failed to measure.
+	EncryptionFile = "cairn/encryption.env"
 )
 
 // The values of the variable args_tries in ArgumentsFile. GRUB counts a digit down before it uses the arguments.

@@ -13,6 +13,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,6 +22,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
+	"github.com/cairn-os/cairn/pkg/boot/loader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/grub"
@@ -263,15 +265,25 @@ func (s Spec) systemFiles() ([]fatFile, error) {
 	// 4 KiB or more at once, whatever they say of their sectors, and a power cut can
 	// take all of it: nothing that matters may be a neighbour of what is written.
 	gap := make([]byte, 64<<10)
-	return append(s.Firmware.sorted(), []fatFile{
-		{s.GRUB.EFIPath, s.GRUB.EFI},
+	return slices.Concat(s.Firmware.sorted(), s.loaderFiles(gap), []fatFile{
 		{"seed/README.TXT", []byte(seedText)},
 		{"cairn/gap1", gap}, {StateFiles[0], first},
 		{"cairn/gap2", gap}, {StateFiles[1], second},
 		{"cairn/gap3", gap}, {bootloader.Trial, empty}, {bootloader.Watchdog, empty}, {bootargs.ArgumentsFile, empty},
 		{"cairn/gap4", gap}, {bootargs.ConsoleFile, empty},
-		{"cairn/gap5", gap},
-	}...), nil
+		{"cairn/gap5", gap}, {bootargs.EncryptionFile, empty},
+		{"cairn/gap6", gap},
+	}), nil
+}
+
+// loaderFiles returns what UEFI starts from CAIRN_SYS. An upgrade of a PC writes to the folder EFI and to the two folders in it (package
+// loader), so gaps keep them apart.
+func (s Spec) loaderFiles(gap []byte) []fatFile {
+	files := Files(s.GRUB.AllFiles()).sorted()
+	if s.GRUB.Shim == nil {
+		return files
+	}
+	return slices.Concat([]fatFile{{"cairn/gap0", gap}, {"EFI/gap1", gap}}, files, []fatFile{{"EFI/gap2", gap}, {loader.SpareDir + "/", nil}, {"EFI/gap3", gap}})
 }
 
 // StateFiles are the two copies of the slot state on CAIRN_SYS.
@@ -310,7 +322,8 @@ func (s Spec) slotFiles() ([]fatFile, error) {
 	for _, f := range files {
 		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(f.data), f.path)
 	}
-	return append(files, fatFile{"sha256sums", sums.Bytes()}, fatFile{s.GRUB.EFIPath, s.GRUB.EFI}), nil
+	// The firmware starts a slot's copy of the loader if CAIRN_SYS is damaged.
+	return slices.Concat(files, []fatFile{{"sha256sums", sums.Bytes()}}, Files(s.GRUB.StartFiles()).sorted()), nil
 }
 
 // identity is what the image's identifiers are derived from, so that the same

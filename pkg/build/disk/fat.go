@@ -2,6 +2,7 @@ package disk
 
 import (
 	"os"
+	"strings"
 
 	"github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
@@ -10,7 +11,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 )
 
-// fatFile is a file of a FAT partition; path is slash-separated and relative.
+// fatFile is a file of a FAT partition; path is slash-separated and relative. A path that ends in a slash is an empty folder.
 type fatFile struct {
 	path string
 	data []byte
@@ -22,7 +23,12 @@ func createFAT(f *os.File, p partition.Partition, label string, files []fatFile)
 		return err
 	}
 	for _, file := range files {
-		if err := imagefile.WriteFile(fs, file.path, file.data); err != nil {
+		if folder, ok := strings.CutSuffix(file.path, "/"); ok {
+			err = fs.Mkdir("/" + folder)
+		} else {
+			err = imagefile.WriteFile(fs, file.path, file.data)
+		}
+		if err != nil {
 			return err
 		}
 	}

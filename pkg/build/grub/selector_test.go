@@ -25,13 +25,16 @@ import (
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
+	"github.com/cairn-os/cairn/pkg/boot/loader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/grub"
+	"github.com/cairn-os/cairn/pkg/build/releasedir"
 	"github.com/cairn-os/cairn/pkg/build/target"
+	"github.com/cairn-os/cairn/pkg/upgrade/signing"
 )
 
 const recipes = "../../../images/"
@@ -46,8 +49,21 @@ var tree = sync.OnceValues(func() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	dir, _, err := archive.Tree(ctx, slices.Concat(grub.ToolPackages, disk.ToolPackages, []string{"grub-pc-bin", target.AMD64.GRUBPackage})...)
+	dir, _, err := archive.Tree(ctx, slices.Concat(grub.ToolPackages, disk.ToolPackages, slices.DeleteFunc(grub.Packages(target.AMD64), func(name string) bool { return name == "grub-common-" }))...)
 	return dir, err
+})
+
+// key returns the development key for Secure Boot.
+var key = sync.OnceValues(func() (signing.SecureBootKey, error) {
+	c, err := cache.Open("")
+	if err != nil {
+		return signing.SecureBootKey{}, err
+	}
+	keys, _, err := releasedir.DevelopmentKeys(c)
+	if err != nil {
+		return signing.SecureBootKey{}, err
+	}
+	return keys.SecureBoot()
 })
 
 func images(t *testing.T) grub.Images {
@@ -60,7 +76,11 @@ func images(t *testing.T) grub.Images {
 	if err != nil {
 		t.Fatal(err)
 	}
-	i, err := grub.Build(t.Context(), target.AMD64, grub.Trees{Tools: dir, Modules: dir}, config)
+	signer, err := key()
+	if err != nil {
+		t.Fatal(err)
+	}
+	i, err := grub.Build(t.Context(), target.AMD64, grub.Trees{Tools: dir, Modules: dir}, config, signer)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +92,7 @@ func TestBuildIsReproducible(t *testing.T) {
 	if !bytes.Equal(a.Boot, b.Boot) || !bytes.Equal(a.Core, b.Core) || !bytes.Equal(a.EFI, b.EFI) {
 		t.Error("two builds differ")
 	}
-	t.Logf("core.img %d bytes, BOOTX64.EFI %d bytes", len(a.Core), len(a.EFI))
+	t.Logf("core.img %d bytes, grubx64.efi %d bytes", len(a.Core), len(a.EFI))
 }
 
 // kernel is the header of a Linux boot image (boot protocol 2.15) around no
@@ -130,7 +150,7 @@ func baseOf(t *testing.T, kernel, initramfs []byte) string {
 		t.Fatal(err)
 	}
 	files := map[string][]byte{}
-	for _, name := range []string{"vmlinuz", "initramfs.img", "slot.env", "sha256sums", "EFI/BOOT/BOOTX64.EFI"} {
+	for _, name := range []string{"vmlinuz", "initramfs.img", "slot.env", "sha256sums", loader.ShimFile, loader.GRUBFile} {
 		if files[name], err = imagefile.ReadFile(image, partition.BootA, name); err != nil {
 			t.Fatal(err)
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/grub"
 	"github.com/cairn-os/cairn/pkg/build/initramfs"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/secureboot"
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
@@ -34,7 +35,13 @@ func (b *Builder) keyWithCode(name string, packages ...string) (*cache.Key, erro
 
 // diskKey starts the key of a disk image.
 func (b *Builder) diskKey(name string) (*cache.Key, error) {
-	return b.keyWithCode(name, "build/disk", "build/grub", "build/target", "boot/bootloader", "boot/imagefile", "boot/live", "boot/partition", "boot/slot", "../images")
+	k, err := b.keyWithCode(name, "build/disk", "build/grub", "build/secureboot", "build/target",
+		"boot/bootargs", "boot/bootloader", "boot/imagefile", "boot/live", "boot/loader", "boot/partition", "boot/slot", "../images")
+	if err != nil {
+		return nil, err
+	}
+	k.String(string(b.secureBoot.Certificate))
+	return k, nil
 }
 
 // lock keeps other builds away: the go command leaves all programs of an
@@ -214,7 +221,10 @@ func (b *Builder) disk(ctx context.Context, recipe disk.Recipe, p *parts, ramdis
 		if err != nil {
 			return err
 		}
-		if spec.GRUB, err = grub.Build(ctx, t, trees, config); err != nil {
+		if spec.GRUB, err = grub.Build(ctx, t, trees, config, b.secureBoot); err != nil {
+			return err
+		}
+		if spec.Kernel, err = b.signedKernel(ctx, trees.Tools, spec.Kernel, dir); err != nil {
 			return err
 		}
 		if err := disk.BootImage(ctx, spec, filepath.Join(dir, "boot.img")); err != nil {
@@ -223,6 +233,20 @@ func (b *Builder) disk(ctx context.Context, recipe disk.Recipe, p *parts, ramdis
 		return disk.Build(ctx, spec, filepath.Join(dir, "disk.img"))
 	})
 	return filepath.Join(dir, "disk.img"), filepath.Join(dir, "boot.img"), err
+}
+
+// signedKernel returns the path of a kernel that shim accepts. Debian has signed its own, and shim trusts Debian. Of another kernel for
+// a PC it writes a signed copy into dir.
+func (b *Builder) signedKernel(ctx context.Context, tools, path, dir string) (string, error) {
+	kernel, err := os.ReadFile(path)
+	if err != nil || b.o.Target != target.AMD64 || secureboot.Signed(kernel) {
+		return path, err
+	}
+	if kernel, err = secureboot.Sign(ctx, tools, b.secureBoot, kernel); err != nil {
+		return "", err
+	}
+	path = filepath.Join(dir, "vmlinuz")
+	return path, os.WriteFile(path, kernel, 0o644)
 }
 
 // compress returns out/<target>/disk.img.zst, made from raw unless it is

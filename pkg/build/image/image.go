@@ -61,6 +61,8 @@ type Builder struct {
 	archive *debian.Archive // of the target
 	host    *debian.Archive // of the build machine
 	keys    *signing.Keys
+	// secureBoot is the zero value for ARM.
+	secureBoot signing.SecureBootKey
 }
 
 // New opens the cache and Debian's archive for a build.
@@ -89,7 +91,13 @@ func New(ctx context.Context, o Options) (*Builder, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Builder{o: o, cache: c, archive: archive, host: host, keys: keys}, nil
+	b := &Builder{o: o, cache: c, archive: archive, host: host, keys: keys}
+	if o.Target == target.AMD64 {
+		if b.secureBoot, err = keys.SecureBoot(); err != nil {
+			return nil, err
+		}
+	}
+	return b, nil
 }
 
 // Dir is where the target's outputs go.

@@ -40,7 +40,7 @@ func (b *Builder) ISO(ctx context.Context, built *Output, seed []byte, path stri
 	if err != nil {
 		return err
 	}
-	if spec.GRUB, err = grub.BuildCD(ctx, trees, config); err != nil {
+	if spec.GRUB, err = grub.BuildCD(ctx, trees, config, b.secureBoot); err != nil {
 		return err
 	}
 	if spec.Tools, _, err = b.host.Tree(ctx, iso.ToolPackages...); err != nil {

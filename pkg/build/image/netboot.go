@@ -37,7 +37,7 @@ func (b *Builder) blankDisk(ctx context.Context, recipe disk.Recipe, pi raspberr
 			return err
 		}
 		spec := disk.Spec{Recipe: recipe, Firmware: pi.firmware, Tools: trees.Tools, Epoch: time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)}
-		if spec.GRUB, err = grub.Build(ctx, b.o.Target, trees, config); err != nil {
+		if spec.GRUB, err = grub.Build(ctx, b.o.Target, trees, config, b.secureBoot); err != nil {
 			return err
 		}
 		raw := filepath.Join(dir, "disk.img")

@@ -6,8 +6,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/diskfs/go-diskfs/backend/file"
@@ -89,9 +91,9 @@ func (s Spec) writeCommandLine(path string) error {
 	return os.WriteFile(path, data, 0o644)
 }
 
-// writeESP writes the FAT file system in which UEFI looks for GRUB.
+// writeESP writes the FAT file system in which UEFI looks for shim and GRUB.
 func writeESP(path string, g grub.Images) (err error) {
-	const size = 2880 << 10
+	const size = 4 << 20
 	f, err := os.Create(path)
 	if err != nil {
 		return err
@@ -104,5 +106,11 @@ func writeESP(path string, g grub.Images) (err error) {
 	if err != nil {
 		return err
 	}
-	return imagefile.WriteFile(fs, g.EFIPath, g.EFI)
+	files := g.AllFiles()
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		if err := imagefile.WriteFile(fs, name, files[name]); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -108,7 +108,7 @@ func (l Line) Bool(key string) bool {
 }
 
 // reserved are the names after "cairn." that control the boot and are no configuration.
-var reserved = []string{"slot", "bootpart", "roothash", "rootblocks", "debug", "emergency"}
+var reserved = []string{"slot", "bootpart", "roothash", "rootblocks", "sealed", "debug", "emergency"}
 
 // topLevel are the keys of a cloud-config document that neither the kernel nor other programs use.
 var topLevel = []string{"hostname", "ssh_authorized_keys", "init_cmd", "boot_cmd", "run_cmd"}
