@@ -2,6 +2,8 @@ package runner
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
+	"github.com/cairn-os/cairn/pkg/boot/loader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
@@ -25,7 +28,7 @@ import (
 // VMOptions describe a machine in QEMU.
 type VMOptions struct {
 	Name      string
-	Dir       string // where its disk and SSH key are kept
+	Dir       string // where its disk, SSH key, UEFI variables and TPM are kept
 	DiskSize  int64  // bytes; the image is grown to it, as on a larger card
 	Firmware  vm.Firmware
 	MemoryMiB int
@@ -36,6 +39,8 @@ type VMOptions struct {
 	APIPort, SSHPort, PagePort int
 	// Watchdog gives the machine a hardware watchdog.
 	Watchdog bool
+	// TPM gives a PC a TPM 2.0. Its state is the folder vm.TPMDir in Dir.
+	TPM bool
 	// Wire, unless it is nil, joins the machine with others by a second network
 	// card that has Address, such as 10.89.0.11/24.
 	Wire    *vm.Wire
@@ -47,11 +52,12 @@ type VMOptions struct {
 	Drive []string
 }
 
-// VM is a machine in QEMU. Its disk stays between Start and Start.
+// VM is a machine in QEMU. Its disk, UEFI variables and TPM stay between Start and Start.
 type VM struct {
 	o       VMOptions
 	target  target.Target
 	disk    string
+	code    string // see vm.Config.FirmwareCode
 	shell   *Shell
 	machine *vm.Machine
 	console *Console
@@ -152,6 +158,34 @@ func keyFile(o VMOptions) string { return filepath.Join(o.Dir, "ssh_key") }
 // Disk is the path of the machine's disk.
 func (m *VM) Disk() string { return m.disk }
 
+// Enrol makes a machine with vm.SecureBoot trust the certificate on its disk, without the key presses. The machine must be off.
+func (m *VM) Enrol() error {
+	certificate, err := imagefile.ReadFile(m.disk, partition.System, loader.CertificateFile)
+	if err != nil {
+		return err
+	}
+	variables, err := vm.OpenVariables(m.o.Dir, m.o.Firmware)
+	if err != nil {
+		return err
+	}
+	return variables.Enrol(certificate)
+}
+
+// UpdateDBX revokes one more program, which is none of Cairn's, in a machine with vm.SecureBoot. The machine must be off.
+func (m *VM) UpdateDBX() error {
+	variables, err := vm.OpenVariables(m.o.Dir, m.o.Firmware)
+	if err != nil {
+		return err
+	}
+	return variables.Revoke(sha256.Sum256([]byte(rand.Text())))
+}
+
+// UpdateFirmware gives a PC with UEFI a newer firmware from its next Start on. Its variables stay.
+func (m *VM) UpdateFirmware(ctx context.Context) (err error) {
+	m.code, err = vm.NewerFirmware(ctx, m.o.Firmware)
+	return err
+}
+
 // Start powers the machine on. It must be off.
 func (m *VM) Start(ctx context.Context) error {
 	m.console, m.done = NewConsole(m.o.Console), make(chan struct{})
@@ -163,6 +197,7 @@ func (m *VM) Start(ctx context.Context) error {
 		Disk: attached, Target: m.target, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
 		Forward: map[int]int{m.o.APIPort: 6443, m.o.SSHPort: 22, m.o.PagePort: HelloPort}, Wire: m.o.Wire, MAC: m.o.mac(),
 		Netboot: m.o.Netboot, Pace: m.o.Pace, Args: m.o.Drive, Printer: m.o.Printer,
+		State: m.o.Dir, TPM: m.o.TPM, FirmwareCode: m.code,
 	})
 	if err != nil {
 		return err

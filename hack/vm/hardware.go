@@ -20,6 +20,8 @@ const (
 	BIOS  Firmware = "bios"   // SeaBIOS
 	UEFI  Firmware = "uefi"   // EDK II, without Secure Boot
 	UBoot Firmware = "u-boot" // the build machine's, for QEMU
+	// SecureBoot is EDK II as a PC is sold: Secure Boot is on, and trusts Microsoft's keys. It is not one of Firmwares.
+	SecureBoot Firmware = "secure-boot"
 	// RaspberryPi is a Pi 3 B with 1 GiB, which starts the image's own U-Boot: QEMU cannot run the firmware before that. The
 	// size of its disk must be a power of two. It has no power button, and resets at once when its watchdog is armed.
 	RaspberryPi Firmware = "raspberry-pi"
@@ -50,7 +52,8 @@ func (c Config) hardware(dir string, kvm bool) (hardware, error) {
 	if config := map[Firmware]string{RaspberryPi: "config.txt", RaspberryPiTrial: "tryboot.txt"}[c.Firmware]; c.Target == target.ARM64 && config != "" {
 		return c.raspberryPi(dir, config)
 	}
-	if !slices.Contains(Firmwares(c.Target), c.Firmware) {
+	secure := c.Firmware == SecureBoot && c.Target == target.AMD64
+	if !secure && !slices.Contains(Firmwares(c.Target), c.Firmware) {
 		return hardware{}, fmt.Errorf("firmware %q: for %s want one of %v", c.Firmware, c.Target.Name, Firmwares(c.Target))
 	}
 	h := hardware{
@@ -76,10 +79,10 @@ func (c Config) hardware(dir string, kvm bool) (hardware, error) {
 	if c.Watchdog {
 		h.args = append(h.args, "-global", "ICH9-LPC.noreboot=off")
 	}
-	if c.Firmware != UEFI {
+	if c.Firmware == BIOS {
 		return h, nil
 	}
-	firmware, err := uefi(dir)
+	firmware, err := c.uefi(c.State)
 	h.args = append(h.args, firmware...)
 	return h, err
 }

@@ -92,26 +92,3 @@ func tryGuest(ctx context.Context, accel, cpu string) (err error) {
 	}
 	return fmt.Errorf("trial guest: %w", errors.Join(err, ctx.Err()))
 }
-
-// uefi returns the options for OVMF, with a fresh copy of its variables in dir.
-func uefi(dir string) ([]string, error) {
-	for _, size := range []string{"_4M", ""} {
-		code := "/usr/share/OVMF/OVMF_CODE" + size + ".fd"
-		if _, err := os.Stat(code); err != nil {
-			continue
-		}
-		vars, err := os.ReadFile("/usr/share/OVMF/OVMF_VARS" + size + ".fd")
-		if err != nil {
-			return nil, err
-		}
-		own := filepath.Join(dir, "vars.fd")
-		if err := os.WriteFile(own, vars, 0o600); err != nil {
-			return nil, err
-		}
-		return []string{
-			"-drive", "if=pflash,unit=0,format=raw,readonly=on,file=" + code,
-			"-drive", "if=pflash,unit=1,format=raw,file=" + own,
-		}, nil
-	}
-	return nil, errors.New("no UEFI firmware (install ovmf)")
-}

@@ -51,6 +51,12 @@ type Config struct {
 	// Watchdog adds an i6300esb, and lets the chipset's own watchdog, which
 	// the boot selector arms, reset the machine as well.
 	Watchdog bool
+	// State is a folder for what a PC keeps while it is off: its UEFI variables, and its TPM's state. Empty means that it keeps nothing.
+	State string
+	// TPM gives a PC a TPM 2.0.
+	TPM bool
+	// FirmwareCode, unless it is empty, is the file with a PC's UEFI firmware; see NewerFirmware.
+	FirmwareCode string
 	// Pace is that of the machine's clocks.
 	Pace Pace
 	// Args are added to QEMU's command line.
@@ -66,7 +72,8 @@ type Machine struct {
 	PowerOn time.Time
 
 	cmd     *exec.Cmd
-	dir     string // sockets and firmware variables
+	tpm     *tpm   // nil for none
+	dir     string // sockets and firmware files
 	console *console
 	stderr  tail
 	done    chan struct{}
@@ -86,7 +93,7 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 		}
 	}()
 	c.Target, c.MemoryMiB, c.CPUs = cmp.Or(c.Target, target.AMD64), cmp.Or(c.MemoryMiB, 2048), cmp.Or(c.CPUs, 2)
-	c.Firmware = cmp.Or(c.Firmware, Firmwares(c.Target)[0])
+	c.Firmware, c.State = cmp.Or(c.Firmware, Firmwares(c.Target)[0]), cmp.Or(c.State, dir)
 	m := &Machine{KVM: c.Target == target.AMD64 && KVM(ctx), dir: dir, console: newConsole(c.Console), done: make(chan struct{})}
 	h, err := c.hardware(dir, m.KVM)
 	if err != nil {
@@ -106,9 +113,17 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 		defer end.Close() // QEMU has its copy
 		m.cmd.ExtraFiles = []*os.File{end}
 	}
+	if c.TPM {
+		if m.tpm, err = startTPM(c.State, &m.stderr); err != nil {
+			return nil, fmt.Errorf("start machine: %w", err)
+		}
+		defer m.tpm.socket.Close() // QEMU has its copy
+		m.tpm.attach(m.cmd)
+	}
 	m.PowerOn = time.Now()
 	m.console.start = m.PowerOn
 	if err := m.cmd.Start(); err != nil {
+		m.tpm.stop()
 		return nil, fmt.Errorf("start machine: %w (run ./build.sh deps all)", err)
 	}
 	go m.wait()
@@ -117,6 +132,7 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 
 func (m *Machine) wait() {
 	err := m.cmd.Wait()
+	m.tpm.stop()
 	if text := strings.TrimSpace(m.stderr.String()); err != nil && text != "" {
 		err = fmt.Errorf("%w: %s", err, text)
 	}
@@ -214,7 +230,7 @@ func (c Config) arguments(h hardware, dir string, kvm bool) []string {
 	if c.Disk != "" {
 		// writethrough: what the guest was told is written is in the
 		// image, so killing QEMU is a fair power cut.
-		drive := "id=disk,format=raw,cache=writethrough,file=" + strings.ReplaceAll(c.Disk, ",", ",,")
+		drive := "id=disk,format=raw,cache=writethrough,file=" + escape(c.Disk)
 		if c.Snapshot {
 			drive += ",snapshot=on"
 		}
@@ -242,6 +258,9 @@ func (c Config) arguments(h hardware, dir string, kvm bool) []string {
 	args = append(args, c.Pace.arguments()...)
 	return append(args, c.Args...)
 }
+
+// escape makes a path the value of one of QEMU's options.
+func escape(path string) string { return strings.ReplaceAll(path, ",", ",,") }
 
 func (c Config) forwards() string {
 	var rules []string
