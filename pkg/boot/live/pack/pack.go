@@ -117,3 +117,21 @@ func Read(initramfs io.ReaderAt) (all []Piece, err error) {
 	})
 	return all, err
 }
+
+// Disk is the disk that pieces come from. It is blank between them, and has no end.
+type Disk []Piece
+
+// ReadAt implements io.ReaderAt.
+func (d Disk) ReadAt(data []byte, offset int64) (int, error) {
+	clear(data)
+	for _, p := range d {
+		from, to := max(offset, p.Offset), min(offset+int64(len(data)), p.Offset+p.Data.Size())
+		if from >= to {
+			continue
+		}
+		if n, err := p.Data.ReadAt(data[from-offset:to-offset], from-p.Offset); int64(n) < to-from {
+			return 0, err
+		}
+	}
+	return len(data), nil
+}
