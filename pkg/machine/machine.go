@@ -29,6 +29,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/efi"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
 	"github.com/cairn-os/cairn/pkg/machine/clock"
@@ -77,12 +78,16 @@ type Machine struct {
 	links *links
 	// synced is told by clock when the time becomes right.
 	synced chan struct{}
+	// secureBoot says that the firmware has started the machine with Secure Boot on.
+	secureBoot bool
 
 	mu        sync.Mutex // guards all below
 	node      status.Node
 	readiness readiness
 	cordoned  bool      // the Node has a cordon of this machine's own
 	looked    time.Time // when the machine's health was last checked
+	// loaderProblem says why shim and GRUB were not renewed.
+	loaderProblem string
 }
 
 // New prepares the daemon.
@@ -100,7 +105,7 @@ func New(opt Options) (*Machine, error) {
 		boot: boot{id: strings.TrimSpace(string(id)), shared: !opt.KeepTime, since: since},
 		node: status.Node{Name: opt.Node, Reason: nodewatch.ReasonNoKubeconfig}, synced: make(chan struct{}, 1),
 	}
-	m.links = &links{site: site{opt}}
+	m.links, m.secureBoot = &links{site: site{opt}}, efi.SecureBoot()
 	if opt.KeepTime {
 		m.clock = m.newClock()
 	}
@@ -179,6 +184,7 @@ func (m *Machine) Run(ctx context.Context) error {
 		api.Upgrades = u.manager
 		wg.Go(func() { u.manager.Run(ctx) })
 		wg.Go(func() { u.noteLoss(ctx) })
+		wg.Go(func() { u.keepLoader(ctx) })
 		if u.health != nil {
 			wg.Go(func() { u.health.Run(ctx) })
 		}
@@ -324,7 +330,11 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	}
 	m.mu.Lock()
 	node := m.node
+	st.LoaderProblem = m.loaderProblem
 	m.mu.Unlock()
+	if !m.boot.shared {
+		st.SecureBoot = new(m.secureBoot)
+	}
 	if m.opt.Kubeconfig != "" {
 		node = confirmed(node, st.Processes)
 		st.Node, st.Links = &node, m.links.status()

@@ -53,6 +53,8 @@ type upgrades struct {
 	manager *upgrade.Manager
 	// health looks after a confirmed release; nil if its checks cannot be made.
 	health *healthwatch.Watcher
+	// confirmed tells keepLoader that the running slot has been confirmed.
+	confirmed chan struct{}
 }
 
 var (
@@ -74,7 +76,7 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 	if err != nil {
 		return nil, fmt.Errorf("upgrades: %w", err)
 	}
-	u := &upgrades{Machine: m, running: upgrade.Running{
+	u := &upgrades{Machine: m, confirmed: make(chan struct{}, 1), running: upgrade.Running{
 		Info: info, Target: release.Target(), Slot: slot.Slot(st.Slot.Name), Boot: m.boot.id, Stray: st.Slot.State == status.SlotUnknown,
 		Live: st.Slot.Live,
 	}}
@@ -128,6 +130,10 @@ func (u *upgrades) Reboot(ctx context.Context) error {
 
 // Confirmed implements upgrade.Host. It removes the store's snapshot, which only an unconfirmed release goes back to.
 func (u *upgrades) Confirmed(ctx context.Context) error {
+	select {
+	case u.confirmed <- struct{}{}:
+	default: // it has been told
+	}
 	removed := atomicfile.Remove(filepath.Join(storeapi.Dir, storeapi.UpgradeSnapshot))
 	return errors.Join(removed, u.init.Do(ctx, initctl.Request{Verb: initctl.VerbConfirm}))
 }

@@ -10,7 +10,8 @@ import (
 )
 
 // ErrConsole says that GRUB had the owner's serial console on record, and started the kernel with another one.
-var ErrConsole = errors.New("GRUB on this disk is too old for this setting, and upgrades do not replace GRUB; write the image to the disk again")
+var ErrConsole = errors.New("GRUB on this disk is too old for this setting. On a PC with UEFI, restart once this release is confirmed, which renews GRUB. " +
+	"With a BIOS and on ARM, write the image to the disk again")
 
 // KeepConsole has GRUB and the kernels of both slots use the serial console want. Call it at each boot, with the command line of the
 // running kernel. It returns restart if the next boot will have another console than this one. An unchanged machine writes nothing.

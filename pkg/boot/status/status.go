@@ -38,6 +38,10 @@ type Status struct {
 	DataDisk string `json:"data_disk,omitempty"`
 	// UpgradeProblem says why the upgrade that was begun stopped last, or which drivers the last one was refused for; empty if there is none.
 	UpgradeProblem string `json:"upgrade_problem,omitempty"`
+	// SecureBoot says whether the firmware has started the machine with Secure Boot on; nil without cairnd, and in container mode.
+	SecureBoot *bool `json:"secure_boot,omitempty"`
+	// LoaderProblem says why a PC's disk did not get the shim and GRUB of the running release. It does not change the verdict.
+	LoaderProblem string `json:"loader_problem,omitempty"`
 	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
 	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
 	Board        *Board           `json:"board,omitempty"` // nil without a device tree

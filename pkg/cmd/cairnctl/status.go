@@ -102,6 +102,7 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "Backup\t%s\n", strings.Join(st.Backup.Lines(), "\n\t"))
 	}
 	fmt.Fprintf(t, "Slot\t%s\n", slotText(st.Slot))
+	printBoot(t, st)
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))
 	if st.UpgradeProblem != "" {
@@ -162,6 +163,20 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "%s\t%s\n", m.AtS, m.Name)
 	}
 	return t.Flush()
+}
+
+// printBoot prints how the firmware starts the machine.
+func printBoot(w io.Writer, st status.Status) {
+	if st.SecureBoot != nil {
+		state := "off"
+		if *st.SecureBoot {
+			state = "on"
+		}
+		fmt.Fprintf(w, "Secure Boot\t%s\n", state)
+	}
+	if st.LoaderProblem != "" {
+		fmt.Fprintf(w, "Boot loader\t%s\n", strings.ReplaceAll(st.LoaderProblem, "\n", "; "))
+	}
 }
 
 // printHardware prints the rows that the machine has a value for.
