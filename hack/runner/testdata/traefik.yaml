@@ -7,7 +7,7 @@
   want: '"kind":"Gateway".*"from":"All"'
 - values: {additionalArguments: [--x], ports: {web: {exposedPort: 8080}, websecure: {exposedPort: 8443}}}
   want: '"port":8080,"protocol":"TCP","targetPort":"web"'
-  ignored: '--x is no option of this Traefik'
+  ignored: '--x is not an option of this Traefik'
 - values: {certificatesResolvers: {letsencrypt: {acme: {email: a@example.com, storage: /data/acme.json, httpChallenge: {entryPoint: web}}}}}
   want: 'letsencrypt.acme.httpChallenge.entryPoint=web'
 - values: {ports: {salt: {port: 4505, expose: true, exposedPort: 4505, protocol: TCP}}}
@@ -36,7 +36,7 @@
   ignored: 'deployment.additionalVolumeMounts is unknown'
 - values: {image: {name: traefik, tag: v2.8.1}, dashboard: {enabled: true}, metrics: {influxdb: {address: "influxdb.example.com:8089", protocol: udp}}, env: [{name: CF_API_EMAIL_FILE, value: /dns/user}, {name: CF_API_KEY_FILE, value: /dns/key}], additionalArguments: ["--certificatesResolvers.le.acme.dnsChallenge.provider=cloudflare", "--certificatesResolvers.le.acme.email=a@example.com", "--certificatesResolvers.le.acme.storage=/data/acme.json"], providers: {kubernetesCRD: {allowCrossNamespace: true}}, ports: {transmissiontcp: {port: 51413, exposedPort: 51413, protocol: TCP}, influxdb: {port: 8086, exposedPort: 8086, protocol: TCP}, influxdbudp: {port: 8089, exposedPort: 8089, protocol: UDP}, websecure: {tls: {certResolver: le, domains: [{main: example.com, sans: ["*.example.com"]}]}}}, logs: {general: {level: DEBUG}}, volumes: [{name: dns-secret, mountPath: /dns, type: secret}], persistence: {enabled: true, name: traefik-data}}
   want: 'tls.domains\[0\].sans=\*.example.com.*"secretName":"dns-secret"'
-  ignored: 'image is older than Traefik 3; metrics.influxdb.address is no option of this Traefik; metrics.influxdb.protocol is no option of this Traefik'
+  ignored: 'image is older than Traefik 3; metrics.influxdb.address is not an option of this Traefik; metrics.influxdb.protocol is not an option of this Traefik'
 - values: {image: {name: traefik, tag: v2.9.6, pullPolicy: IfNotPresent}, hostNetwork: true, deployment: {dnsPolicy: ClusterFirstWithHostNet}, ports: {websecure: {tls: {enabled: true, certResolver: cloudflare, domains: [{main: example.com, sans: ["*.example.com"]}]}}, web: {redirectTo: websecure}}, additionalArguments: ["--certificatesresolvers.cloudflare.acme.email=a@example.com", "--certificatesresolvers.cloudflare.acme.storage=/data/acme.json", "--certificatesresolvers.cloudflare.acme.dnschallenge.provider=cloudflare", "--experimental.plugins.github-oauth.modulename=example.com/plugin", "--experimental.plugins.github-oauth.version=v0.3.0"], env: [{name: CF_DNS_API_TOKEN, valueFrom: {secretKeyRef: {name: dns, key: token}}}, {name: TZ, value: Etc/UTC}], persistence: {enabled: true, storageClass: local-path}, logs: {general: {level: DEBUG}}, experimental: {plugins: {enabled: true}}, ingressRoute: {dashboard: {enabled: false}}}
   want: 'entryPoint.to=:443.*"hostNetwork":true'
   ignored: 'image is older than Traefik 3'
