@@ -27,6 +27,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
 )
 
@@ -179,7 +180,7 @@ func (s robbedShop) testLyingAgent(t *testing.T) {
 		_, err := s.asAgent(t).CoreV1().Nodes().Patch(t.Context(), "loot", types.MergePatchType, []byte(patch), metav1.PatchOptions{}, subresource...)
 		return err
 	}
-	label := `{"metadata":{"labels":{"` + declared.PublishLabel + `":"true"}}}`
+	label := `{"metadata":{"labels":{"` + config.PublishLabel + `":"true"}}}`
 	var many []string
 	for i := range 200 {
 		many = append(many, fmt.Sprintf(`{"type":"InternalIP","address":"192.0.2.%d"}`, i+1))
@@ -195,7 +196,7 @@ func (s robbedShop) testLyingAgent(t *testing.T) {
 	}
 	does(t, s.agent, "kill -STOP $(ps | awk '/cairn-kube [n]ode/ {print $1}')") // it would correct the lies
 	defer does(t, s.agent, "kill -CONT $(ps | awk '/cairn-kube [n]ode/ {print $1}')")
-	lie, err := declared.Declaration{Labels: map[string]string{declared.PublishLabel: "true"}, Addresses: []corev1.NodeAddress{
+	lie, err := declared.Declaration{Labels: map[string]string{config.PublishLabel: "true"}, Addresses: []corev1.NodeAddress{
 		{Type: corev1.NodeInternalIP, Address: "10.88.0.142"}, {Type: corev1.NodeExternalIP, Address: "10.43.0.1"},
 		{Type: corev1.NodeExternalIP, Address: "203.0.113.9"},
 	}}.Text()

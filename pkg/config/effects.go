@@ -70,4 +70,11 @@ func (m *merger) checkEffects(c *Config) {
 			m.warn(m.at("cairn", "cluster", key), "counts only on servers, which decide for the whole cluster; set it there")
 		}
 	}
+	if _, ok := c.Cairn.Labels[PublishLabel]; ok && c.EffectiveRole() != RoleServer {
+		m.warn(m.at("cairn", "labels", PublishLabel), "only a server may give itself this label, so it is left out; set it with kubectl label node")
+	}
 }
+
+// PublishLabel is k3s's label for the nodes that publish load balancers. On one node it takes them from all others, so an agent may
+// not give it to itself.
+const PublishLabel = "svccontroller.k3s.cattle.io/enablelb"

@@ -12,6 +12,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
 )
@@ -35,7 +36,7 @@ func nodePolicy() *admissionv1.ValidatingAdmissionPolicy {
 	p := kubeletPolicy(nodePolicyName, "nodes",
 		unchanged("?spec.?podCIDR", "spec.podCIDR: the cluster gives it its pod addresses"),
 		unchanged("?spec.?podCIDRs", "spec.podCIDRs: the cluster gives it its pod addresses"),
-		unchanged("metadata.?labels[?'"+declared.PublishLabel+"']", "the label "+declared.PublishLabel+": set it with kubectl label"),
+		unchanged("metadata.?labels[?'"+config.PublishLabel+"']", "the label "+config.PublishLabel+": set it with kubectl label"),
 		admissionv1.Validation{
 			Expression: fmt.Sprint("size(object.?status.?addresses.orValue([])) <= ", declared.MaxAddresses),
 			Message:    fmt.Sprintf("a node may have at most %d addresses", declared.MaxAddresses),

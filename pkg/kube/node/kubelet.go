@@ -24,7 +24,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/kube/node/declared"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node/exporter"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -267,7 +267,7 @@ func (n *node) registrationLabels() map[string]string {
 	for k, v := range n.Labels {
 		f := options.NewKubeletFlags()
 		f.NodeLabels = map[string]string{k: v}
-		if k != declared.PublishLabel && options.ValidateKubeletFlags(f) == nil {
+		if k != config.PublishLabel && options.ValidateKubeletFlags(f) == nil {
 			labels[k] = v
 		}
 	}

@@ -14,13 +14,13 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
-	"github.com/cairn-os/cairn/pkg/kube/node/declared"
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // k3s's labels. If any node has enableLabel, only those where it is "true" publish. A Service with poolLabel is published only by
 // nodes with the same value.
 const (
-	enableLabel = declared.PublishLabel
+	enableLabel = config.PublishLabel
 	poolLabel   = "svccontroller.k3s.cattle.io/lbpool"
 )
 

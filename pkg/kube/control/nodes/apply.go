@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	kubeletapis "k8s.io/kubelet/pkg/apis"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
 )
 
@@ -38,7 +39,7 @@ type want struct {
 // restricted reports whether only servers may declare the label. An agent could attract pods that are meant for other nodes by it. These
 // are the labels that Kubernetes, or Cairn's admission policy, forbids kubelets to set on their own Nodes.
 func restricted(key string) bool {
-	if key == declared.PublishLabel {
+	if key == config.PublishLabel {
 		return true
 	}
 	namespace, _, ok := strings.Cut(key, "/")

@@ -27,9 +27,6 @@ const (
 
 	// MaxAddresses is how many addresses a node may report. Each gets into the firewall of all others, and into all published Services.
 	MaxAddresses = 16
-	// PublishLabel is k3s's label for the nodes that publish load balancers. On one node it takes them from all others, so an agent may
-	// not give it to itself.
-	PublishLabel = "svccontroller.k3s.cattle.io/enablelb"
 )
 
 // Declaration has all labels and taints that a configuration wants on its Node.
