@@ -44,7 +44,7 @@ jobs:
       - name: Build twice, with empty caches and the same development keys
         run: |
           for out in out/first out/second; do
-            .github/scripts/in-debian.sh env XDG_DATA_HOME="$RUNNER_TEMP/data" ./build.sh dist amd64 --out "$out"
+            .github/scripts/in-debian.sh env XDG_DATA_HOME="$RUNNER_TEMP/data" ./build.sh dist amd64 --version 0.0.0-weekly --out "$out"
           done
       - name: Compare; the manifests show if Debian changed a package between the builds
         run: |

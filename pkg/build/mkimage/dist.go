@@ -17,7 +17,7 @@ func distCommand() *cobra.Command {
 			"licence texts, the list of sources, release notes and SHA256SUMS. It uploads nothing.\n\n" +
 			"A version that is no pre-release needs --keys, a tree without uncommitted changes, and a section in CHANGELOG.md.\n" +
 			"See overlay/usr/share/doc/cairn/publish.md.",
-		Example: "  ./build.sh dist amd64 --cairnctl linux/amd64\n" +
+		Example: "  ./build.sh dist amd64 --version 1.4.0-rc.1 --cairnctl linux/amd64\n" +
 			"  ./build.sh dist all --version 1.4.0 --keys keys --url https://releases.example.com/cairn",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
