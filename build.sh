@@ -44,8 +44,7 @@ as_root() {
 missing() {
 	local p
 	for p in "${packages[@]}"; do
-		# A Go of one's own need not be Debian's.
-		if [ "$p" = golang-go ] && command -v go >/dev/null; then continue; fi
+		if [ "$p" = golang-go ] && command -v go >/dev/null; then continue; fi # one's own Go will do
 		dpkg-query -W -f '${db:Status-Abbrev}\n' "$p" 2>/dev/null | grep -q '^ii' || echo "$p"
 	done
 }
@@ -61,19 +60,18 @@ deps() {
 	toolchain
 }
 
-# toolchain puts the Go release that go.mod names on PATH. Debian's own is
-# older; any Go can fetch the release as a module, checked by its sum, yet one
-# before 1.21 does not run it by itself.
+# toolchain selects the Go release of go.mod's toolchain line. Go 1.21 and later fetch and run it by
+# themselves. Debian 12's Go can only fetch it, as a module that is checked by its sum.
 toolchain() {
-	local want mod dir
-	want=$(awk '$1 == "go" {print $2; exit}' go.mod)
-	[ "$(go env GOVERSION 2>/dev/null)" = "go$want" ] && return
-	dir=${CAIRN_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cairn}/go$want
+	local want mod dir && want=$(awk '$1 == "toolchain" {print $2}' go.mod)
+	export GOTOOLCHAIN=$want
+	[ "$(go env GOVERSION)" = "$want" ] && return
+	dir=${CAIRN_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cairn}/$want
 	if [ ! -x "$dir/bin/go" ]; then
-		say "deps: fetch Go $want"
+		say "deps: fetch $want"
 		mod=$(cd "$(mktemp -d)" && GOFLAGS=-mod=mod GOTOOLCHAIN=local go mod download -json \
-			"golang.org/toolchain@v0.0.1-go$want.linux-$(dpkg --print-architecture)" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')
-		[ -d "$mod" ] || fail "Go $want could not be fetched through the module proxy ($(go env GOPROXY))"
+			"golang.org/toolchain@v0.0.1-$want.linux-$(dpkg --print-architecture)" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')
+		[ -d "$mod" ] || fail "$want could not be fetched through the module proxy ($(go env GOPROXY))"
 		mkdir -p "${dir%/*}" && rm -rf "$dir.new" && cp -R "$mod" "$dir.new" && chmod -R u+w "$dir.new"
 		chmod -R a+x "$dir.new/bin" "$dir.new/pkg/tool"
 		find "$dir.new" -name _go.mod -execdir mv {} go.mod ';'

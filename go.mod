@@ -2,6 +2,8 @@ module github.com/cairn-os/cairn
 
 go 1.26.8
 
+toolchain go1.27.3
+
 replace (
 	github.com/vishvananda/netlink => github.com/vishvananda/netlink v1.3.1
 	k8s.io/api => k8s.io/api v0.37.3
