@@ -317,7 +317,7 @@ func (l *lock) Create(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 
 // Update implements resourcelock.Interface. It skips a renewal soon after another one, as each reaches the disk of every server. It also
 // ignores a failed renewal on a server that is alone: nobody could have taken over, and the disk of a small board may pause for some
-// seconds. But it reports a conflict: then somebody else wrote.
+// seconds. But it reports that somebody else has the lease.
 func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
 	now := time.Now()
 	renewal := r.HolderIdentity == l.Identity() && l.record.HolderIdentity == r.HolderIdentity
@@ -338,8 +338,7 @@ func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 	}
 	err := l.wrote(now, r, l.LeaseLock.Update(ctx, r))
 	mayKeep := renewal && l.single && now.Sub(l.written) < l.times.alone+keptAtMost
-	lostLease := apierrors.IsConflict(err) || apierrors.IsNotFound(err)
-	if err != nil && mayKeep && !lostLease {
+	if err != nil && mayKeep && !l.taken(ctx, err) {
 		if !l.kept {
 			l.log.Warn("the lease is kept though it cannot be renewed: there is no other server", "error", err)
 		}
@@ -347,6 +346,18 @@ func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 		return nil
 	}
 	return err
+}
+
+// taken reports whether a renewal failed with err because the lease is gone, or has another holder. A conflict does not prove that:
+// a renewal that timed out may have been written after all, and then the next one conflicts with it.
+func (l *lock) taken(ctx context.Context, err error) bool {
+	if apierrors.IsConflict(err) {
+		var record *resourcelock.LeaderElectionRecord
+		if record, _, err = l.LeaseLock.Get(ctx); err == nil {
+			return record.HolderIdentity != l.Identity()
+		}
+	}
+	return apierrors.IsNotFound(err)
 }
 
 // left returns how long the controllers may still work after the lease is lost. Another server waits as long as the lease lasts after it saw the

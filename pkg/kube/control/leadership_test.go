@@ -11,6 +11,7 @@ import (
 
 	coordinationv1 "k8s.io/api/coordination/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
@@ -148,14 +149,24 @@ func TestControllersThatDoNotEnd(t *testing.T) {
 	})
 }
 
-// TestAloneKeepsLease has a store that does not answer for longer than the lease lasts: the only server of a cluster goes
-// on, one of several ends its controllers.
+// TestAloneKeepsLease has a store that fails for longer than the lease lasts: the only server of a cluster goes on, one of several
+// ends its controllers. A conflict ends them only if somebody else turns out to have the lease.
 func TestAloneKeepsLease(t *testing.T) {
+	silent := errors.New("the store does not answer")
+	conflict := apierrors.NewConflict(coordinationv1.Resource("leases"), leaseName, errors.New("it has been modified"))
+	one, two := []string{"192.0.2.1"}, []string{"192.0.2.1", "192.0.2.2"}
 	for _, tt := range []struct {
 		name    string
 		servers []string
+		write   error  // the answer to each renewal
+		holder  string // of the lease that is read; empty if reads fail too
 		keeps   bool
-	}{{"alone", []string{"192.0.2.1"}, true}, {"one of two", []string{"192.0.2.1", "192.0.2.2"}, false}} {
+	}{
+		{name: "alone", servers: one, write: silent, keeps: true},
+		{name: "one of two", servers: two, write: silent},
+		{name: "alone, and a write landed late", servers: one, write: conflict, keeps: true},
+		{name: "alone, but another took it", servers: one, write: conflict, holder: "shop-2_x"},
+	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var over atomic.Bool
@@ -176,10 +187,19 @@ func TestAloneKeepsLease(t *testing.T) {
 					t.Fatal(err)
 				}
 				time.Sleep(l.times.renew + 3*l.times.retry) // it has looked around
-				client.PrependReactor("*", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
-					return true, nil, errors.New("the store does not answer")
+				client.PrependReactor("*", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
+					switch {
+					case a.Matches("update", "leases"):
+						return true, nil, tt.write
+					case a.Matches("get", "leases") && tt.holder != "":
+						return true, &coordinationv1.Lease{Spec: coordinationv1.LeaseSpec{HolderIdentity: &tt.holder}}, nil
+					}
+					return true, nil, silent
 				})
 				time.Sleep(l.times.lasts + 2*time.Second)
+				if len(tt.servers) == 1 {
+					time.Sleep(l.times.alone) // its lease lasts that much longer
+				}
 				if over.Load() == tt.keeps {
 					t.Errorf("the controllers ended: %v; want %v", over.Load(), !tt.keeps)
 				}
