@@ -48,6 +48,10 @@ func (d *auto) run(ctx context.Context) {
 	calm := time.Now().Add(firstLook)
 	look := calm.Add(spread(firstSpread)) // power may have come back to all of a town's machines at once
 	for ctx.Err() == nil {
+		if _, busy := d.m.Occupied(); busy { // an operator's upgrade looks like one to resume; its end is news
+			d.sleep(ctx, doNothing, 0)
+			continue
+		}
 		in, err := d.inputs()
 		if err != nil {
 			d.m.o.Log.Error("upgrades", "error", err)
@@ -119,7 +123,7 @@ func (d *auto) do(ctx context.Context, do action, in inputs) error {
 		}
 		_, err = d.m.finish(ctx, q, job{what: "restarting into version " + q.Version, own: true})
 	}
-	if errors.Is(err, ErrCurrent) {
+	if errors.Is(err, ErrCurrent) || errors.Is(err, ErrBusy) {
 		d.keepProblem(nil)
 	} else {
 		d.keepProblem(err)

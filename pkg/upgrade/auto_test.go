@@ -218,6 +218,34 @@ func testRun(t *testing.T) {
 	wg.Wait()
 }
 
+// TestSlowOperator: the daemon does not try to resume an operator's upgrade that is still under way, and reports no problem.
+func TestSlowOperator(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		m := w.manager()
+		ctx, end := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer end()
+		wg.Go(func() { m.Run(ctx) })
+		synctest.Wait()
+		slowly := func(p Progress) {
+			if p.Name() != string(history.StepWrite) {
+				return
+			}
+			time.Sleep(time.Hour)
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			if m.auto.problem != "" || m.auto.failures > 0 {
+				t.Errorf("during the download: %d failures, and the problem %q; want none", m.auto.failures, m.auto.problem)
+			}
+		}
+		if _, err := m.Upgrade(ctx, Request{Prepare: true}, slowly); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // TestBusy asks for more while an operator's upgrade is under way. Only Cancel gets through, and ends it.
 func TestBusy(t *testing.T) {
 	w := newWorld(t)
