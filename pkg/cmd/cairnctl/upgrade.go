@@ -283,20 +283,22 @@ func rollbackCommand(n node) *cobra.Command {
 	return cmd
 }
 
-// progressBar shows an upgrade's progress: on a terminal in one line that changes, elsewhere in a line for each step.
+// progressBar shows an upgrade's progress: on a terminal in one line that changes, elsewhere in a line for each tenth of a step.
+// A command that is given to ssh has no terminal.
 type progressBar struct {
 	w        io.Writer
 	terminal bool
-	said     string // the last step it printed
+	said     string // the step and the tenth that it printed last
 	width    int    // of the line on the terminal
 }
 
 func (b *progressBar) show(p upgrade.Progress) {
 	if !b.terminal {
-		if p.Name() != b.said {
-			fmt.Fprintf(b.w, "%s\n", p.Name())
+		at := fmt.Sprint(p.Name(), 10*p.Done/max(p.Total, 1))
+		if at != b.said {
+			fmt.Fprintln(b.w, p)
 		}
-		b.said = p.Name()
+		b.said = at
 		return
 	}
 	line := p.Name()
