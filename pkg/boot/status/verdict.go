@@ -38,6 +38,9 @@ func (s Status) Judge() Verdict {
 
 const reconnectAdvice = "If they have new addresses, run `cairnctl cluster reconnect ADDRESS`."
 
+// justBooted is how long after a boot it is normal that processes still start.
+const justBooted Seconds = 120
+
 func (s Status) judge() Verdict {
 	since := func(at Seconds) Seconds {
 		if at == 0 {
@@ -69,6 +72,9 @@ func (s Status) judge() Verdict {
 	}
 	for _, p := range s.Processes {
 		if problem, advice := p.problem(); problem != "" {
+			if s.UptimeS < justBooted && p.startsFirstTime() {
+				advice = "The machine has just booted: wait a minute. " + advice
+			}
 			return Verdict{Problem: problem, ForS: since(p.SinceS), Advice: advice}
 		}
 	}
@@ -139,6 +145,11 @@ func (p Process) Warning() string {
 		return ""
 	}
 	return p.Message
+}
+
+// startsFirstTime reports whether a process is on its way up, and has neither failed nor named something that it waits for.
+func (p Process) startsFirstTime() bool {
+	return (p.State == "waiting" || p.State == "starting") && p.LastExit == "" && p.Message == ""
 }
 
 // problem says what is wrong with a process and what to do; "" if nothing is. The states are those of package supervise.

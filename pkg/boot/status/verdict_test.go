@@ -21,6 +21,12 @@ func TestVerdict(t *testing.T) {
 		"Unhealthy for 3m: store is starting: no-leader: start the other servers. See `cairnctl logs store` if that lasts.": {
 			UptimeS: 200, Processes: []Process{{Name: "store", State: "starting", SinceS: 20, Message: "no-leader:  start the\nother servers."}, {Name: "control", State: "waiting"}},
 		},
+		"Unhealthy for 10s: join is starting. The machine has just booted: wait a minute. See `cairnctl logs join` if that lasts.": {
+			UptimeS: 29, Processes: []Process{{Name: "join", State: "starting", SinceS: 19}},
+		},
+		"Unhealthy for 3m: join is starting. See `cairnctl logs join` if that lasts.": {
+			UptimeS: 200, Processes: []Process{{Name: "join", State: "starting", SinceS: 19}},
+		},
 		"Unhealthy for 5s: control is starting again; it ended before: hung, killed by SIGKILL. See `cairnctl logs control` if that lasts.": {
 			UptimeS: 200, Processes: []Process{{Name: "control", State: "starting", SinceS: 195, LastExit: "hung, killed by SIGKILL"}},
 		},

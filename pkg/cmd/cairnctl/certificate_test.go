@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -166,5 +167,14 @@ func TestClusterStatusOfRotation(t *testing.T) {
 				t.Errorf("exit code %d; want %d", code, tt.code)
 			}
 		})
+	}
+}
+
+func TestControlPlaneDownNamesTheCause(t *testing.T) {
+	p, _ := world(t)
+	p.control = filepath.Join(t.TempDir(), "control.sock")
+	_, stderr, code := cairnctl(t, p, "token", "create")
+	if want := "the control plane does not answer. Unhealthy: control ended: killed by SIGKILL."; code != exitFailed || !strings.Contains(stderr, want) {
+		t.Errorf("exit %d, %q; want %q", code, stderr, want)
 	}
 }

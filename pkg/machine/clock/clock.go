@@ -209,6 +209,9 @@ func ask(ctx context.Context, servers []string) (sample, error) {
 			return sample{}, ctx.Err()
 		}
 	}
+	if len(good) == 0 && len(errs) > 1 { // they mostly fail alike, and the status has one line for it
+		return sample{}, fmt.Errorf("all %d time servers fail, such as %w", len(errs), errs[0])
+	}
 	if len(good) == 0 {
 		return sample{}, errors.Join(errs...)
 	}

@@ -3,8 +3,10 @@ package clock
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -86,6 +88,14 @@ func TestMeasureWithoutServer(t *testing.T) {
 	c, _ := newTestClock(t, "127.0.0.1:1")
 	if s, err := c.measure(t.Context()); err == nil {
 		t.Errorf("measure() = %+v; want an error", s)
+	}
+}
+
+func TestFailuresFitOneLine(t *testing.T) {
+	c, _ := newTestClock(t, "127.0.0.1:1", "127.0.0.1:2")
+	_, err := c.measure(t.Context())
+	if got := fmt.Sprint(err); !strings.HasPrefix(got, "all 2 time servers fail") || strings.Count(got, "ntp server") != 1 {
+		t.Errorf("measure() fails with %q; want the number of servers and one cause", got)
 	}
 }
 
