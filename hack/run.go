@@ -118,11 +118,8 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 		return errors.Join(runner.Check(ctx, m, built, o.dir, out), stop())
 	}
 	go func() {
-		if _, err := runner.Access(ctx, m, built, o.dir); err == nil {
-			fmt.Fprintf(out, "\r\n==> KUBECONFIG=%s/kubeconfig %s get nodes\r\n", o.dir, cmp.Or(built.KubeCtl, "kubectl"))
-		}
-		if native, ok := m.(*runner.Native); ok {
-			fmt.Fprintf(out, "==> nsenter --target %d --all --root cairnctl status\r\n", native.PID())
+		if err := announce(ctx, m, built, o.dir, out); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(out, "\r\n==> %v\r\n", err)
 		}
 	}()
 	select {
@@ -131,6 +128,26 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	case <-ctx.Done():
 		return m.Kill()
 	}
+}
+
+// announce says how to use a machine: as soon as it can be entered, and again when its node is Ready.
+func announce(ctx context.Context, m runner.Machine, built *image.Output, dir string, out io.Writer) error {
+	if native, ok := m.(*runner.Native); ok {
+		fmt.Fprintf(out, "==> nsenter --target %d --all --root cairnctl status\r\n", native.PID())
+	}
+	if _, err := runner.Access(ctx, m, built, dir); err != nil {
+		return err
+	}
+	fmt.Fprint(out, "\r\n==> Kubernetes starts; without KVM that takes a minute or two\r\n")
+	if _, _, err := m.Console().Wait(ctx, runner.NodeReady, 0); err != nil {
+		return err
+	}
+	kubectl := "kubectl"
+	if built.KubeCtl != "" {
+		kubectl = filepath.Join(dir, "kubectl")
+	}
+	fmt.Fprintf(out, "\r\n==> Ready. In a second terminal: KUBECONFIG=%s/kubeconfig %s get nodes\r\n", dir, kubectl)
+	return nil
 }
 
 // start starts the machine. stop ends it in order and returns when it is off.

@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/cairn-os/cairn/hack/vm"
@@ -64,6 +65,7 @@ type VM struct {
 	machine *vm.Machine
 	console *Console
 	done    chan struct{}
+	pulled  atomic.Bool // Kill ended it, so QEMU's end is no fault
 }
 
 // NewVM makes the disk of a machine: a copy of the image, grown, with a seed
@@ -205,9 +207,10 @@ func (m *VM) Start(ctx context.Context) error {
 		return err
 	}
 	m.machine = machine
+	m.pulled.Store(false)
 	go func(console *Console, done chan struct{}) {
 		defer close(done)
-		if err := machine.Wait(context.WithoutCancel(ctx)); err != nil {
+		if err := machine.Wait(context.WithoutCancel(ctx)); err != nil && !m.pulled.Load() {
 			fmt.Fprintf(console, "%s: QEMU: %v\n", m.o.Name, err)
 		}
 	}(m.console, m.done)
@@ -225,6 +228,7 @@ func (m *VM) Page() string          { return fmt.Sprintf("http://127.0.0.1:%d/",
 
 // Kill pulls the plug and waits until QEMU is gone.
 func (m *VM) Kill() error {
+	m.pulled.Store(true)
 	if err := m.machine.Kill(); err != nil {
 		return err
 	}
