@@ -11,9 +11,10 @@ usage() {
 
 	  deps [all]      install what a build needs, by apt (as root or with sudo)
 	  image [TARGET]  build the image of TARGET (amd64, arm64, armv7, all, iso) into out/TARGET/
-	  release [TARGET] the same, and add it to out/release/, which machines upgrade from
-	  netboot [TARGET] the same, as files for a PXE server of your own
+	  release [TARGET] add that system to out/release/, which machines upgrade from; writes no disk image
+	  netboot [TARGET] that system as files for a PXE server of your own
 	  dist [TARGET]   a whole release: out/release/, and all downloads with checksums in out/dist/
+	  cairnctl [ARGS] compile out/cairnctl for this machine, and run it
 	  run             build the image and boot it; see ./build.sh run --help
 	  test [LANE]     run the tests: unit, native, vm, or all of these; --help has more lanes
 	  bench NAME      measure beside the peer: store, cluster, upgrade
@@ -92,6 +93,7 @@ program() {
 case "${1:-}" in
 	deps) case "${2:-}" in -h | --help) echo "usage: ./build.sh deps: install by apt: ${packages[*]}" ;; *) deps ;; esac ;;
 	image | release | netboot | dist) program ./pkg/build/mkimage "$@" ;;
+	cairnctl) program ./pkg/cmd/cairnctl "${@:2}" ;;
 	run | test | bench) program ./hack "$@" ;;
 	-h | --help) usage ;;
 	*) usage >&2; exit 2 ;;

@@ -80,15 +80,24 @@ func callName(call *ast.CallExpr) string {
 	return ""
 }
 
-// TestTopLevel keeps the top folder short: it is the first thing that a newcomer sees.
+// TestTopLevel keeps the top folder short: it is the first thing that a newcomer sees. What .gitignore lists may be there too,
+// because the README has users make such files.
 func TestTopLevel(t *testing.T) {
-	allowed := []string{"images", "init", "overlay", "pkg", "kernel-config", "hack", "build.sh", "go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "out"}
+	allowed := []string{"images", "init", "overlay", "pkg", "kernel-config", "hack", "build.sh", "go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", ".*"}
+	ignored, err := os.ReadFile("../../.gitignore")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for pattern := range strings.FieldsSeq(string(ignored)) {
+		allowed = append(allowed, strings.Trim(pattern, "/"))
+	}
 	entries, err := os.ReadDir("../..")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
-		if !strings.HasPrefix(e.Name(), ".") && !slices.Contains(allowed, e.Name()) {
+		matches := func(pattern string) bool { ok, err := filepath.Match(pattern, e.Name()); return ok && err == nil }
+		if !slices.ContainsFunc(allowed, matches) {
 			t.Errorf("%s does not belong at the top level", e.Name())
 		}
 	}

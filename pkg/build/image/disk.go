@@ -54,7 +54,7 @@ func (b *Builder) lock(ctx context.Context) (unlock func(), err error) {
 	if unlock, err = cache.Lock(now, path); !errors.Is(err, context.Canceled) {
 		return unlock, err
 	}
-	step := progress.FromContext(ctx).Start("wait for another build")
+	step := progress.FromContext(ctx).Start("wait for another build, which holds " + path)
 	defer step.Done(&err)
 	return cache.Lock(ctx, path)
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,7 +17,8 @@ func releaseCommand() *cobra.Command {
 		Use:   "release [amd64|arm64|armv7|all]",
 		Short: "Build the image of a target and add it to the release directory",
 		Long: "Build the image of a target and add it to the release directory, out/release: what machines upgrade from, on\n" +
-			"any web server or USB drive. The directory is signed; it may hold several versions and targets.\n\n" +
+			"any web server or USB drive. The directory is signed; it may hold several versions and targets. It writes no\n" +
+			"disk.img.zst: for new machines, run \"./build.sh image\" with the same --version and --keys.\n\n" +
 			"Deltas are made against the newest other version in the directory, and in each that --base names. A version that\n" +
 			"is there already is replaced only if it is a pre-release, such as 1.2.0-rc.1.\n\n" +
 			"Without --keys your development keys sign, which are made at first use and trusted by images that you build without\n" +
@@ -31,7 +33,7 @@ func releaseCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				_, err = fmt.Fprint(cmd.OutOrStdout(), report)
+				_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s  release directory: %s\n", report, filepath.Join(o.Out, "release"))
 				return err
 			})
 		},
