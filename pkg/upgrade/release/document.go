@@ -49,7 +49,8 @@ func decode(data []byte, limit int, v any) error {
 }
 
 func notJSON(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	// After Decoder.More, Go 1.27 reports the end of the input as a SyntaxError that wraps nothing.
+	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || err.Error() == "unexpected end of JSON input" {
 		return errors.New("cut off before its end")
 	}
 	return err
