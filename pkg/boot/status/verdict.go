@@ -149,7 +149,9 @@ func (p Process) Warning() string {
 
 // startsFirstTime reports whether a process is on its way up, and has neither failed nor named something that it waits for.
 func (p Process) startsFirstTime() bool {
-	return (p.State == "waiting" || p.State == "starting") && p.LastExit == "" && p.Message == ""
+	starting := p.State == "waiting" || p.State == "starting"
+	endedBefore, blocked := p.LastExit != "", p.Message != ""
+	return starting && !endedBefore && !blocked
 }
 
 // problem says what is wrong with a process and what to do; "" if nothing is. The states are those of package supervise.

@@ -31,8 +31,10 @@ func askControl[T any](ctx context.Context, n node, ask func(*controlapi.Client,
 		return answer, nodeErr
 	case nodeErr == nil && st.Role != "" && st.Role != "server":
 		return answer, fmt.Errorf("this machine is not a server, its role is %s: run this command on a server", st.Role)
-	case nodeErr == nil && !st.Judge().Healthy:
-		return answer, fmt.Errorf("the control plane does not answer. %s", st.Judge())
+	case nodeErr == nil:
+		if verdict := st.Judge(); !verdict.Healthy {
+			return answer, fmt.Errorf("the control plane does not answer. %s", verdict)
+		}
 	}
 	return answer, fmt.Errorf("the control plane does not answer: see 'cairnctl status' and 'cairnctl logs control' (%w)", err)
 }
