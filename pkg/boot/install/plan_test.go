@@ -205,10 +205,11 @@ func TestPersonMayEraseAnyDisk(t *testing.T) {
 
 func TestIsTarget(t *testing.T) {
 	for device, want := range map[blockdev.Device]bool{
-		{Name: "sda", Size: diskSize}:                  true,
-		{Name: "mmcblk0", Size: diskSize}:              true,
-		{Name: "sdz", Size: diskSize}:                  false, // the system's own
-		{Name: "sda1", Number: 1, Size: diskSize}:      false,
+		{Name: "sda", Size: diskSize}:             true,
+		{Name: "mmcblk0", Size: diskSize}:         true,
+		{Name: "sdz", Size: diskSize}:             false, // the system's own
+		{Name: "sda1", Number: 1, Size: diskSize}: false,
+
 		{Name: "sdb"}:                                  false, // a card reader without a card
 		{Name: "sr0", Size: diskSize}:                  false,
 		{Name: "mmcblk0boot0", Size: mib}:              false,
