@@ -11,7 +11,6 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,6 +23,7 @@ import (
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	"k8s.io/kubernetes/cmd/kube-apiserver/app/options"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/store/etcdtest"
 )
 
@@ -47,7 +47,7 @@ func Start(t testing.TB, users ...User) *Server {
 	t.Helper()
 	dir := t.TempDir()
 	etcd := etcdtest.Start(t, filepath.Join(dir, "etcd"), nil)
-	port := freePort(t)
+	port := freeport.For(t).Port()
 	s := &Server{url: fmt.Sprintf("https://127.0.0.1:%d", port)}
 	args := []string{
 		"--etcd-servers=http://" + etcd.Clients[0].Addr().String(),
@@ -160,14 +160,4 @@ func writeFile(t testing.TB, path string, data []byte) string {
 		t.Fatal(err)
 	}
 	return path
-}
-
-func freePort(t testing.TB) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 	certutil "k8s.io/client-go/util/cert"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/backup/target"
 	"github.com/cairn-os/cairn/pkg/build/child"
@@ -63,10 +64,7 @@ func newS3Server(t *testing.T) *s3Server {
 	must(t, syscall.Mount("tmpfs", s.disk, "tmpfs", 0, "size=200m"))
 	t.Cleanup(func() { must(t, syscall.Unmount(s.disk, syscall.MNT_DETACH)) })
 	must(t, os.Mkdir(filepath.Join(s.disk, "shop"), 0o700))
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	s.address = free.Addr().String()
-	must(t, free.Close())
+	s.address = freeport.For(t).String()
 	s.start(t)
 	t.Cleanup(s.stop)
 

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
@@ -120,11 +121,11 @@ func (m *VM) kernelArgs() (args []string) {
 func OpenVM(built *image.Output, o VMOptions) (*VM, error) {
 	for _, port := range []*int{&o.APIPort, &o.SSHPort, &o.PagePort} {
 		if *port == 0 {
-			free, err := freePort()
+			free, err := freeport.Reserve()
 			if err != nil {
 				return nil, err
 			}
-			*port = free
+			*port = int(free.Port())
 		}
 	}
 	signer, err := readKey(keyFile(o))
@@ -264,18 +265,4 @@ func (m *VM) Emulated() string {
 		return "KVM"
 	}
 	return "software emulation: /dev/kvm runs no such guest here"
-}
-
-// freePort returns a TCP port of 127.0.0.1 that nobody listens on now.
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
-	}
-	defer l.Close()
-	addr, ok := l.Addr().(*net.TCPAddr)
-	if !ok {
-		return 0, fmt.Errorf("listener has address %v", l.Addr())
-	}
-	return addr.Port, nil
 }

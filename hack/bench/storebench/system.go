@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/store/peer"
@@ -85,20 +86,14 @@ func (m *member) identify(ca *peertest.CA, dir string) (err error) {
 	if m.credentials, err = ca.Issue(dir, m.name, loopback); err != nil {
 		return err
 	}
-	if m.peer, err = freeAddress(); err != nil {
-		return err
+	for _, address := range []*string{&m.peer, &m.client} {
+		free, err := freeport.Reserve()
+		if err != nil {
+			return err
+		}
+		*address = free.String()
 	}
-	m.client, err = freeAddress()
-	return err
-}
-
-// freeAddress is an address on which nobody listens.
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", err
-	}
-	return l.Addr().String(), l.Close()
+	return nil
 }
 
 // start starts all members and waits until they serve and vote. They are

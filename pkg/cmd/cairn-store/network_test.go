@@ -19,6 +19,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
@@ -159,7 +160,7 @@ func TestTellWaiting(t *testing.T) {
 	}
 	defer notify.Close()
 	t.Setenv("NOTIFY_SOCKET", notify.LocalAddr().String())
-	ca, peerAddress := newCA(t), freePort(t) // where nobody is
+	ca, peerAddress := newCA(t), freeport.For(t).String() // where nobody is
 	c := cluster.Config{Dir: filepath.Join(dir, "data"), Socket: filepath.Join(dir, "s"), AdminSocket: filepath.Join(dir, "a"), Logger: slog.New(slog.DiscardHandler)}
 	m := membership.Membership{Role: membership.Server, Node: "b", Servers: []string{"a:6443"}, StorePeers: []string{peerAddress}}
 	if err := joined(t, ca, dir, m).connect(&c, config.Cluster{}); err != nil {
@@ -201,7 +202,7 @@ func TestTellWaiting(t *testing.T) {
 // first, serves itself all the same, and tells its address when it has one.
 func TestStoreOfCluster(t *testing.T) {
 	ca, log := newCA(t), slog.New(slog.NewTextHandler(t.Output(), nil))
-	address := freePort(t)
+	address := freeport.For(t).String()
 	start := func(m membership.Membership, own func() ([]string, error), listen string) *storeapi.Client {
 		t.Helper()
 		dir, err := os.MkdirTemp("", "cairn") // sockets' paths are short
@@ -241,7 +242,7 @@ func TestStoreOfCluster(t *testing.T) {
 		}
 		return []string{address}, nil
 	}, address)
-	witnessAddress := freePort(t)
+	witnessAddress := freeport.For(t).String()
 	start(membership.Membership{Role: membership.Witness, Node: "w", Servers: []string{"a:6443"}, StorePeers: []string{address}},
 		func() ([]string, error) { return []string{witnessAddress}, nil }, witnessAddress)
 	for deadline := time.Now().Add(60 * time.Second); ; time.Sleep(50 * time.Millisecond) {
@@ -262,14 +263,4 @@ func TestStoreOfCluster(t *testing.T) {
 			t.Fatalf("%v, %s", err, diff)
 		}
 	}
-}
-
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }

@@ -13,6 +13,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sys/unix"
 	"k8s.io/component-base/version"
+
+	"github.com/cairn-os/cairn/hack/freeport"
 )
 
 func TestCheckData(t *testing.T) {
@@ -137,7 +139,7 @@ func TestMinorVersionOnTrial(t *testing.T) {
 	if err := data.keep(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	s := newServer(t, 1, freePort(t), store)
+	s := newServer(t, 1, int(freeport.For(t).Port()), store)
 	s.Identity, s.Kubernetes = strings.Repeat("a", 64), running
 	for _, tt := range []struct {
 		trial bool

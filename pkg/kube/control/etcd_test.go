@@ -23,6 +23,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/store/etcdtest"
 )
 
@@ -52,7 +53,7 @@ func TestEtcdProbe(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	closed := fmt.Sprint("127.0.0.1:", freePort(t))
+	closed := freeport.For(t).String()
 	with := func(servers ...string) Etcd {
 		return Etcd{Servers: servers, CAFile: certificates.ca, CertFile: certificates.cert, KeyFile: certificates.key}
 	}
@@ -96,7 +97,7 @@ func TestEtcdProbe(t *testing.T) {
 
 // TestEtcdAwait waits for a cluster that comes later, and says so once.
 func TestEtcdAwait(t *testing.T) {
-	port := freePort(t)
+	port := int(freeport.For(t).Port())
 	address := fmt.Sprint("http://127.0.0.1:", port)
 	said := make(chan string, 10)
 	var logged bytes.Buffer
@@ -127,17 +128,9 @@ func TestEtcdAwait(t *testing.T) {
 	}
 }
 
-func freePort(t *testing.T) int {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port
+func startEtcd(t *testing.T, c *certificates) string {
+	return startEtcdAt(t, c, int(freeport.For(t).Port()))
 }
-
-func startEtcd(t *testing.T, c *certificates) string { return startEtcdAt(t, c, freePort(t)) }
 
 // startEtcdAt starts an etcd for the test, which asks clients for a certificate when it has one itself.
 func startEtcdAt(t *testing.T, c *certificates, port int) string {

@@ -36,6 +36,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
@@ -85,7 +86,7 @@ func TestPlane(t *testing.T) {
 		t.Skip("starts a control plane")
 	}
 	t.Parallel()
-	s := newServer(t, 1, freePort(t), startEtcd(t, nil))
+	s := newServer(t, 1, int(freeport.For(t).Port()), startEtcd(t, nil))
 	s.Identity, s.Life, s.Plane = strings.Repeat("a", 64), 30*time.Second, true
 	t.Logf("ready after %s", s.start(t))
 	defer s.end(t, unix.SIGTERM)

@@ -22,6 +22,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
@@ -210,7 +211,7 @@ func TestTwoServers(t *testing.T) {
 		t.Skip("starts control planes")
 	}
 	t.Parallel()
-	store, port := startEtcd(t, nil), freePort(t)
+	store, port := startEtcd(t, nil), int(freeport.For(t).Port())
 	one, two := newServer(t, 1, port, store), newServer(t, 2, port, store)
 	two.Joined = true
 	t.Logf("first server ready after %s", one.start(t))

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/hack/store/storetest"
@@ -63,17 +63,6 @@ func newTestCluster(t testing.TB) *testCluster {
 	return &testCluster{t: t, dir: dir, ca: ca, log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: level}))}
 }
 
-// freeAddress is an address on which nobody listens.
-func freeAddress(t testing.TB) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 // add configures one more node, which joins by the first, and starts it.
 func (c *testCluster) add(change ...func(*Config)) *testNode {
 	c.t.Helper()
@@ -88,7 +77,7 @@ func (c *testCluster) add(change ...func(*Config)) *testNode {
 	}
 	n := &testNode{name: name, config: Config{
 		Dir: filepath.Join(dir, "store"), Socket: filepath.Join(dir, "s"), AdminSocket: filepath.Join(dir, "a"), Name: name,
-		Network: &Network{Listen: freeAddress(c.t), Credentials: credentials}, Voters: 3, Logger: c.log.With("node", name),
+		Network: &Network{Listen: freeport.For(c.t).String(), Credentials: credentials}, Voters: 3, Logger: c.log.With("node", name),
 	}}
 	if len(c.nodes) > 0 {
 		n.config.Join = []string{c.nodes[0].config.Network.Listen}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/cairn-os/cairn/hack/freeport"
 )
 
 // TestTwoNodes: the second one holds a copy and the first is the only voter,
@@ -83,7 +85,7 @@ func TestWipedMachine(t *testing.T) {
 	twin.config.Dir += "-twin"
 	twin.config.Socket += "t"
 	twin.config.AdminSocket += "t"
-	twin.config.Network = &Network{Listen: freeAddress(t), Credentials: lost.config.Network.Credentials}
+	twin.config.Network = &Network{Listen: freeport.For(t).String(), Credentials: lost.config.Network.Credentials}
 	c.refused(&twin, "online")
 
 	c.halt(lost)
@@ -134,7 +136,7 @@ func TestAddressChanges(t *testing.T) {
 	c := three(t)
 	for _, n := range c.nodes[1:] {
 		c.halt(n)
-		n.config.Network.Listen = freeAddress(t)
+		n.config.Network.Listen = freeport.For(t).String()
 		c.start(n)
 		c.roles(c.nodes[0], "n1 voter", "n2 voter", "n3 voter")
 	}

@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/cairn-os/cairn/hack/freeport"
 )
 
 // wait asks again until f says that it is so.
@@ -35,7 +37,7 @@ func TestAllMoved(t *testing.T) {
 		c.halt(n)
 	}
 	for _, n := range c.nodes {
-		n.config.Network.Listen = freeAddress(t)
+		n.config.Network.Listen = freeport.For(t).String()
 	}
 	// The founder, which joined nobody, finds the second; the third is told of the founder.
 	for i, of := range []int{1, -1, 0} {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
@@ -100,7 +101,7 @@ func (p product) serve(t *testing.T) *database {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &database{product: p, tree: tree, dir: t.TempDir(), address: freePort(t)}
+	d := &database{product: p, tree: tree, dir: t.TempDir(), address: freeport.For(t).String()}
 	d.write(t, "etc/passwd", "nobody:x:65534:65534::/:/bin/sh\n")
 	d.write(t, "etc/group", "nogroup:x:65534:\n")
 	if err := os.Mkdir(filepath.Join(d.dir, "data"), 0o700); err != nil {
@@ -110,16 +111,6 @@ func (p product) serve(t *testing.T) *database {
 	p.prepare(t, d)
 	d.start(t)
 	return d
-}
-
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 func (d *database) write(t *testing.T, name, text string) {

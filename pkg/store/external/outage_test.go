@@ -15,6 +15,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/cairn-os/cairn/hack/freeport"
 )
 
 // outageLength is how long the database is away.
@@ -142,7 +144,7 @@ func noSecrets(t *testing.T, text string) {
 // messages are what the owner reads while the datastore cannot be used. Run goes
 // on trying: each case ends by being asked to stop.
 func messages(t *testing.T, d *database) {
-	nobodyThere := freePort(t)
+	nobodyThere := freeport.For(t).String()
 	postgres := d.name == "postgresql"
 	choose := func(a, b string) string {
 		if postgres {

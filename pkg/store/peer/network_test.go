@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/pkg/store/peer"
 )
@@ -87,7 +88,7 @@ func echo(_ context.Context, from uint64, conn net.Conn) {
 
 func start(t *testing.T, id uint64, c peer.Credentials) (*peer.Network, *logs) {
 	t.Helper()
-	return startAt(t, id, c, "127.0.0.1:0")
+	return startAt(t, id, c, freeport.For(t).String())
 }
 
 func startAt(t *testing.T, id uint64, c peer.Credentials, address string) (*peer.Network, *logs) {
@@ -240,12 +241,7 @@ func TestDeadAddresses(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed.Close()
-	dead := []string{silent.Addr().String(), closed.Addr().String(), "nowhere.invalid:1"}
+	dead := []string{silent.Addr().String(), freeport.For(t).String(), "nowhere.invalid:1"}
 	a.Book().Merge([]peer.Entry{{ID: 2, Name: "n2", Addresses: append(dead, b.Addr().String()), Sequence: 1}})
 	talk(t, dial(t, a, 2), 1)
 

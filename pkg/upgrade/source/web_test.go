@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/pkg/upgrade/source"
 )
 
@@ -363,9 +364,8 @@ func TestContextEnds(t *testing.T) {
 }
 
 func TestNobodyAnswers(t *testing.T) {
-	server := httptest.NewServer(nil)
-	server.Close()
-	_, err := source.Get(t.Context(), open(t, server.URL, nil), "f.bin", 1<<20)
+	nobodyThere := "http://" + freeport.For(t).String()
+	_, err := source.Get(t.Context(), open(t, nobodyThere, nil), "f.bin", 1<<20)
 	if !errors.Is(err, source.ErrUnavailable) || !strings.Contains(err.Error(), "nobody answers") {
 		t.Errorf("error = %v", err)
 	}
