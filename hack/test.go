@@ -36,7 +36,8 @@ func testCommand() *cobra.Command {
 			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi; two hours.\n" +
 			"          A run without a lane boots arm64 once, and tests more of it when images, kernel-config or pkg/build changed\n" +
 			"  mixed   a cluster of all three architectures forms and upgrades\n" +
-			"  govulncheck  known vulnerabilities in the Go code of the image; needs Go's vulnerability database",
+			"  govulncheck  known vulnerabilities in the Go code of the image; needs Go's vulnerability database,\n" +
+			"          or the URL of a copy in CAIRN_VULNDB",
 		Example: "  ./build.sh test\n  ./build.sh test unit\n  ./build.sh test all --run TestVMUpgrade\n" +
 			"  CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run TestCluster",
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),

@@ -3,8 +3,8 @@ package lane
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +20,8 @@ type command struct {
 	lane, name string
 	argv, env  []string
 	test       bool // its output is that of go test -json
+	// judge, if it is set, decides by the standard output of a program that succeeded whether the command has passed.
+	judge func(output string, report io.Writer) error
 }
 
 // storePackages need cgo, so they are tested by commands of their own.
@@ -65,18 +67,6 @@ var storeLanes = map[string][]string{
 
 // noCgo is the environment of everything but the store and the race detector.
 var noCgo = []string{"CGO_ENABLED=0"}
-
-// govulncheck is no tool in go.mod, because its requirements would raise those of the programs.
-const govulncheck = "golang.org/x/vuln/cmd/govulncheck@v1.11.0"
-
-// vulnerabilityCheck looks for known vulnerabilities in the code that the programs of an image can reach.
-func vulnerabilityCheck(o Options) ([]command, error) {
-	if o.Run != "" {
-		return nil, errors.New("the lane govulncheck has no tests to choose from: leave out --run")
-	}
-	argv := []string{"go", "run", govulncheck, "-tags", strings.ReplaceAll(o.Tags, " ", ",") + ",seccomp"}
-	return []command{{name: "scan the programs", argv: append(argv, o.Programs...), env: o.StoreEnv}}, nil
-}
 
 func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 	if lane == "govulncheck" {

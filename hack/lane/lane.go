@@ -168,6 +168,13 @@ func run(ctx context.Context, o Options, c command, r *results) (err error) {
 	cmd := exec.CommandContext(ctx, c.argv[0], c.argv[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), o.env, []string{Variable + "=" + c.lane, imagesVariable + "=" + filepath.Join(o.Images, target.AMD64.Name)}, c.env)
 	child.Bind(cmd) // tests start machines, which must not outlive a run
+	if c.judge != nil {
+		out, err := child.Output(cmd)
+		if err != nil {
+			return err
+		}
+		return c.judge(out, o.Output)
+	}
 	if !c.test {
 		out, err := cmd.CombinedOutput()
 		if err != nil {
