@@ -28,8 +28,7 @@ func (r *run) makePlan(ctx context.Context) error {
 	}
 	r.slot.guard = &guard{boot: r.slot.boot.dev, written: &r.slot.transfer.Written}
 	for _, im := range []*image{r.slot.boot, r.slot.root} {
-		r.slot.report(im.Name, 0, 0)
-		if err := im.survey(ctx); err != nil {
+		if err := im.survey(ctx, r.slot.meter(im.Name, im.surveySize()).add); err != nil {
 			return err
 		}
 		p := im.count()

@@ -288,7 +288,7 @@ func TestPartitionsOnFiles(t *testing.T) {
 	}
 	w.wantWhole(before)
 	text := strings.Join(lines, "\n")
-	for _, want := range []string{"check root", "write root: 100 %, ", "verify boot: 100 %", "snapshot\narm\ndrain\nrestart"} {
+	for _, want := range []string{"check root: 1 %", "write root: 100 %, ", "verify boot: 100 %", "snapshot\narm\ndrain\nrestart"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

@@ -100,8 +100,8 @@ func (im *image) loadDeltas(ctx context.Context, from Directory, old string) (in
 }
 
 // survey finds out which chunks the slot has, and which of the others the running slot has. It splits the running slot as the
-// new index is split, however that release was split.
-func (im *image) survey(ctx context.Context) error {
+// new index is split, however that release was split. It tells read how many bytes it has just read: at most surveySize in all.
+func (im *image) survey(ctx context.Context, read func(n int64)) error {
 	im.needs, im.seeds = nil, map[chunk.ID]place{}
 	here := map[chunk.ID]int64{}
 	im.buf = make([]byte, im.index.Params.Max)
@@ -116,6 +116,7 @@ func (im *image) survey(ctx context.Context) error {
 		} else {
 			im.needs = append(im.needs, i)
 		}
+		read(int64(c.Size))
 	}
 	wanted := map[chunk.ID]bool{}
 	for _, i := range im.needs {
@@ -126,17 +127,22 @@ func (im *image) survey(ctx context.Context) error {
 			wanted[id] = true
 		}
 	}
-	return im.findSeeds(ctx, wanted)
+	return im.findSeeds(ctx, wanted, read)
 }
 
-// findSeeds looks for chunks on the running slot. It reads a little more than the new image's length: what an earlier and
-// larger release left there is as good.
-func (im *image) findSeeds(ctx context.Context, wanted map[chunk.ID]bool) error {
+// surveySize returns the most bytes that survey reads.
+func (im *image) surveySize() int64 { return im.Data + im.seedSize() }
+
+// seedSize returns how many bytes of the running slot are searched for chunks. That is a little more than the new image's length:
+// what an earlier and larger release left there is as good.
+func (im *image) seedSize() int64 { return min(im.old.Size(), im.Data+im.Data/4+16<<20) }
+
+// findSeeds looks for chunks on the running slot.
+func (im *image) findSeeds(ctx context.Context, wanted map[chunk.ID]bool, read func(n int64)) error {
 	if len(wanted) == 0 {
 		return nil
 	}
-	length := min(im.old.Size(), im.Data+im.Data/4+16<<20)
-	old := io.NewSectionReader(im.old, 0, length)
+	old := io.NewSectionReader(im.old, 0, im.seedSize())
 	for c, err := range chunk.Split(old, im.index.Params) {
 		if err != nil {
 			return fmt.Errorf("read %s of the running slot: %w", im.Name, err)
@@ -144,6 +150,7 @@ func (im *image) findSeeds(ctx context.Context, wanted map[chunk.ID]bool) error 
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
+		read(int64(len(c.Data)))
 		if !wanted[c.ID] {
 			continue
 		}

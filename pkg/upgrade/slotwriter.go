@@ -50,7 +50,7 @@ func (w *slotWriter) write(ctx context.Context) (err error) {
 		return err
 	}
 	if w.guard.done { // the head is gone since the boot partition was surveyed
-		if err := w.boot.survey(ctx); err != nil {
+		if err := w.boot.survey(ctx, func(int64) {}); err != nil {
 			return err
 		}
 	}
@@ -112,7 +112,7 @@ func (w *slotWriter) surveyMedium(ctx context.Context, im *image, cause error) e
 	if err := errors.Join(w.guard.invalidate(), im.dev.Forget()); err != nil {
 		return err
 	}
-	return im.survey(ctx)
+	return im.survey(ctx, func(int64) {})
 }
 
 // fill writes every chunk that is not in place: zeros, what the running slot has, and then what has to be downloaded. The

@@ -242,12 +242,25 @@ func flashCommand() *cobra.Command {
 
 // printProgress prints a line when a step begins, and then every few seconds.
 func printProgress(cmd *cobra.Command) imagefile.Progress {
-	var last string
-	var said time.Time
+	var lines progressPace
 	return func(step string, done, total int64) {
-		if step != last || time.Since(said) > 3*time.Second {
+		if lines.due(step) {
 			cmd.PrintErrf("%s: %d%%\n", step, 100*done/total)
-			last, said = step, time.Now()
 		}
 	}
+}
+
+// progressPace decides when progress is worth a new line.
+type progressPace struct {
+	step    string
+	printed time.Time
+}
+
+// due reports whether step has just begun, or the last line is a few seconds old. If so, the caller must print a line.
+func (p *progressPace) due(step string) bool {
+	if step == p.step && time.Since(p.printed) < 3*time.Second {
+		return false
+	}
+	p.step, p.printed = step, time.Now()
+	return true
 }

@@ -283,22 +283,20 @@ func rollbackCommand(n node) *cobra.Command {
 	return cmd
 }
 
-// progressBar shows an upgrade's progress: on a terminal in one line that changes, elsewhere in a line for each tenth of a step.
+// progressBar shows an upgrade's progress: on a terminal in one line that changes, elsewhere in a line every few seconds.
 // A command that is given to ssh has no terminal.
 type progressBar struct {
 	w        io.Writer
 	terminal bool
-	said     string // the step and the tenth that it printed last
-	width    int    // of the line on the terminal
+	lines    progressPace
+	width    int // of the line on the terminal
 }
 
 func (b *progressBar) show(p upgrade.Progress) {
 	if !b.terminal {
-		at := fmt.Sprint(p.Name(), 10*p.Done/max(p.Total, 1))
-		if at != b.said {
+		if b.lines.due(p.Name()) {
 			fmt.Fprintln(b.w, p)
 		}
-		b.said = at
 		return
 	}
 	line := p.Name()
