@@ -48,7 +48,7 @@ func runCommand() *cobra.Command {
 			"  export KUBECONFIG=out/run/kubeconfig\n  out/run/kubectl get nodes\n" +
 			"  ssh -i out/run/ssh_key -p 2222 -o NoHostAuthenticationForLocalhost=yes root@127.0.0.1 cairnctl status\n\n" +
 			"A machine of --native has no ssh: the run prints the command that enters it.\n" +
-			"Ctrl-A X leaves the console and pulls the plug.",
+			"Ctrl-A X leaves the console and cuts the power.",
 		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n  ./build.sh run --native --check\n  ./build.sh run arm64",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {

@@ -85,8 +85,8 @@ var bad = []struct{ name, text, want string }{
 		"2: cairn.labels.-a: bad key: must be at most 63 letters, digits and - _ . with a letter or digit at both ends\n" +
 			"2: cairn.labels.a/b/c: bad key: must be at most 63 letters, digits and - _ . with a letter or digit at both ends\n" +
 			"2: cairn.labels.A/b: bad key: must have a DNS name before the /\n" +
-			"2: cairn.labels.kubernetes.io/role: bad key: a machine may not give itself labels below kubernetes.io, except node.kubernetes.io/...\n" +
-			"2: cairn.labels.node-role.kubernetes.io/till: bad key: a machine may not give itself labels below kubernetes.io, except node.kubernetes.io/..."},
+			"2: cairn.labels.kubernetes.io/role: bad key: a kubelet may not set node labels in the kubernetes.io namespace, except node.kubernetes.io/...\n" +
+			"2: cairn.labels.node-role.kubernetes.io/till: bad key: a kubelet may not set node labels in the kubernetes.io namespace, except node.kubernetes.io/..."},
 	{"label value", "cairn:\n  labels: {a: a b}\n", `2: cairn.labels.a: must be at most 63 letters, digits and - _ . with a letter or digit at both ends, not "a b"`},
 	{"taint", "cairn:\n  taints: [a, 'a=b', 'a=b:Never', '=b:NoSchedule', 'a=b c:NoSchedule']\n",
 		strings.Join(each("2: cairn.taints[%d]: must be key=value:Effect or key:Effect, where Effect is NoSchedule, PreferNoSchedule or NoExecute, not %q", "a", "a=b", "a=b:Never", "=b:NoSchedule", "a=b c:NoSchedule"), "\n")},

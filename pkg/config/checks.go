@@ -251,7 +251,7 @@ func labelKey(v string) string {
 	}
 	space, _, found := strings.Cut(v, "/")
 	if found && reservedSpace(space) && !slices.Contains(kubeletLabels, v) {
-		return "a machine may not give itself labels below kubernetes.io, except node.kubernetes.io/..."
+		return "a kubelet may not set node labels in the kubernetes.io namespace, except node.kubernetes.io/..."
 	}
 	return ""
 }

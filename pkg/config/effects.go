@@ -71,7 +71,7 @@ func (m *merger) checkEffects(c *Config) {
 		}
 	}
 	if _, ok := c.Cairn.Labels[PublishLabel]; ok && c.EffectiveRole() != RoleServer {
-		m.warn(m.at("cairn", "labels", PublishLabel), "only a server may give itself this label, so it is left out; set it with kubectl label node")
+		m.warn(m.at("cairn", "labels", PublishLabel), "an agent may not set this node label, so it is left out; set it with kubectl label node")
 	}
 }
 

@@ -70,7 +70,7 @@ func TestWarnings(t *testing.T) {
 		{"empty encryption", "cairn:\n  encryption: {}\n", "", []string{"seed:2: cairn.encryption: has neither tpm nor a Tang server"}},
 		{"no encryption", "cairn: {encryption: {tpm: false}}\n", "", nil},
 		{"agent publishes", "cairn:\n  server_url: https://a\n  token: '" + pin + "::node:hunter2'\n  labels:\n    " + PublishLabel + ": 'true'\n", "",
-			[]string{"seed:5: cairn.labels." + PublishLabel + ": only a server"}},
+			[]string{"seed:5: cairn.labels." + PublishLabel + ": an agent may not"}},
 		{"server publishes", "cairn: {labels: {" + PublishLabel + ": 'true'}}\n", "", nil},
 		{"joins with a short one", "cairn: {server_url: 'https://a', token: hunter2}\n", "", []string{"seed:1: cairn.token: a plain secret"}},
 		{"joins with a whole one", "cairn: {server_url: 'https://a', token: '" + pin + "::server:hunter2'}\n", "", nil},

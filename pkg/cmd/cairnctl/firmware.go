@@ -16,7 +16,7 @@ import (
 const firmwareLong = `Show and update a Raspberry Pi's firmware and U-Boot. Each release brings them, but an upgrade does not install them.
 
 An update writes a second copy, which the next restart tries once. Every other start uses the old copy until you confirm
-the new one. If the new one hangs, somebody has to pull the plug: try it on a board at your desk first.`
+the new one. If the new one hangs, somebody has to cut the power: try it on a board at your desk first.`
 
 func firmwareCommand(root string) *cobra.Command {
 	cmd := show(&cobra.Command{

@@ -340,7 +340,7 @@ func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 	mayKeep := renewal && l.single && now.Sub(l.written) < l.times.alone+keptAtMost
 	if err != nil && mayKeep && !l.taken(ctx, err) {
 		if !l.kept {
-			l.log.Warn("the lease is kept though it cannot be renewed: there is no other server", "error", err)
+			l.log.Warn("cannot renew the leader lease; this server stays leader, because there is no other", "error", err)
 		}
 		l.kept = true
 		return nil
