@@ -95,7 +95,8 @@ func TestNativeK3OS(t *testing.T) {
 		prints(t, m, "kubectl get --raw /api/v1/nodes/till-07/proxy/healthz", `^ok`) // not through the proxy, which is not there
 	})
 	t.Run("05", func(t *testing.T) {
-		m := nativeWith(t, 7, k3osFile(t, "05"))
+		// Logs mask a password wherever it stands, and this one is part of the host's name.
+		m := nativeWith(t, 7, k3osFile(t, "05", "password: example", "password: 7Gq-till-pw"))
 		prints(t, m, "cairnctl logs store", `db\.example\.com`)
 		prints(t, m, "ls -A /var/lib/cairn/store | wc -l", `^0\n`)
 	})
