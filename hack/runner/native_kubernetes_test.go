@@ -49,12 +49,13 @@ func TestNativeKubernetesUpgrade(t *testing.T) {
 }
 
 // buildOlder builds the release of olderCommit, which also has the older store and containerd. Machines in namespaces run no kernel,
-// so it gets the options of the small one, which TestVMSmallKernel needs anyway.
+// so it gets an empty one, which compiles in minutes. The Go of this run compiles it: its own build.sh would fetch another Go.
 func buildOlder(t *testing.T) *image.Output {
 	t.Helper()
 	dir := t.TempDir()
-	const script = `git clone -q ../.. "$1" && git -C "$1" checkout -q "$2" && cp ../../kernel-config/*.config "$1/kernel-config" &&
-		"$1/build.sh" image --version "$3"`
+	const script = `git clone -q ../.. "$1" && cd "$1" && git checkout -q "$2" &&
+		rm kernel-config/*.config && printf 'CONFIG_%s=y # the build needs it\n' 64BIT MODULES >kernel-config/common.config &&
+		go run -tags grpcnotrace ./pkg/build/mkimage image --version "$3"`
 	build := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", dir, olderCommit, olderVersion)
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build %s: %v\n%s", olderCommit, err, out)
