@@ -30,11 +30,12 @@ func buildSmall(t *testing.T, a *debian.Archive, program string) *Root {
 	if err := os.WriteFile(filepath.Join(modules, "modules.dep"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	programs := map[string]string{"usr/sbin/init": program, "usr/bin/cairn-tools": program, "usr/libexec/cni/cairn-cni": program}
 	r, err := Build(t.Context(), Options{
 		Repo:     "../../..",
 		Cache:    c,
 		Archive:  a,
-		Programs: &binaries.Set{Files: map[string]string{"usr/sbin/init": program, "usr/bin/cairn-tools": program}, Dqlite: "1"},
+		Programs: &binaries.Set{Files: programs, Dqlite: "1"},
 		Release:  release.Info{Version: "1.2.3", BuildTime: 1767225600},
 		Extra:    map[string]string{"usr/lib/modules/6.12.0": modules},
 	})
@@ -163,7 +164,7 @@ func checkManifest(t *testing.T, m Manifest) {
 			t.Errorf("package %s is missing", want)
 		}
 	}
-	if len(m.Programs) != 2 || m.Programs[1].Path != "/usr/sbin/init" || m.Programs[1].Go == "" || len(m.Programs[1].SHA256) != 64 {
+	if len(m.Programs) != 3 || m.Programs[2].Path != "/usr/sbin/init" || m.Programs[2].Go == "" || len(m.Programs[2].SHA256) != 64 {
 		t.Errorf("programs: %+v", m.Programs)
 	}
 	if m.TreeSize == 0 || m.ImageSize == 0 || m.ImageSize > m.TreeSize {
