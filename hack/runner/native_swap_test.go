@@ -94,7 +94,8 @@ func TestNativeSwap(t *testing.T) {
 // buildOwn compiles the programs, and returns an image own/NAME:1 of each.
 func buildOwn(t *testing.T) (*thirdparty.Workspace, map[string]v1.Image) {
 	const driver, driverVersion = csiDriver + "/cmd/spiffe-csi-driver", "@v0.2.13"
-	w := newWorkspace(t, "swap", metalLB+"@v0.16.2", csiDriver+driverVersion, csiRegistrar+"@v1.3.1-0.20261123145223-94d9281501c9")
+	const ndp = "github.com/mdlayher/ndp@v0.0.0-20200602162440-17ab9e3e5567" // MetalLB's own; it does not compile with Cairn's
+	w := newWorkspace(t, "swap", metalLB+"@v0.16.2", ndp, csiDriver+driverVersion, csiRegistrar+"@v1.3.1-0.20261123145223-94d9281501c9")
 	packages := []string{
 		metalLB + "/controller", metalLB + "/speaker", csiRegistrar + "/cmd/csi-node-driver-registrar",
 		"github.com/containernetworking/plugins/plugins/main/ptp", "./hack/runner/testdata/coredns", "./hack/runner/testdata/dnsload",
