@@ -257,7 +257,7 @@ func TestNativeReplace(t *testing.T) {
 	for flags, refusal := range map[string]string{
 		"--serial PF2 --replace shop-3":                            `only by the code`,
 		"--serial 'Default string'":                                `many machines`,
-		"--serial PF2 --hostname Till_1":                           `the approval: hostname: want`,
+		"--serial PF2 --hostname Till_1":                           `the approval: hostname: must be`,
 		"--serial PF2 --hostname till-1 --config /run/name.yaml":   `leave one out`,
 		"--serial PF2 --hostname till-1 --config /run/server.yaml": `remove server_url`,
 	} {
