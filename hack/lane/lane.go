@@ -167,7 +167,6 @@ func run(ctx context.Context, o Options, c command, r *results) (err error) {
 	defer step.Done(&err)
 	cmd := exec.CommandContext(ctx, c.argv[0], c.argv[1:]...)
 	cmd.Env = slices.Concat(os.Environ(), o.env, []string{Variable + "=" + c.lane, imagesVariable + "=" + filepath.Join(o.Images, target.AMD64.Name)}, c.env)
-	child.Bind(cmd) // tests start machines, which must not outlive a run
 	if c.judge != nil {
 		out, err := child.Output(cmd)
 		if err != nil {
@@ -175,6 +174,7 @@ func run(ctx context.Context, o Options, c command, r *results) (err error) {
 		}
 		return c.judge(out, o.Output)
 	}
+	child.Bind(cmd) // tests start machines, which must not outlive a run
 	if !c.test {
 		out, err := cmd.CombinedOutput()
 		if err != nil {
