@@ -252,6 +252,8 @@ func TestNativeReplace(t *testing.T) {
 	approve := "cairnctl machines approve " + enroll.Code(real.Key()) + " --replace shop-3"
 	shows(t, m, approve, `not blank \(ntfs\); approve it with --erase`)
 	shows(t, m, approve+" --erase", `shop-3 is alive`)
+	// A machine that dies before its first lease counts as starting, and keeps its name for five minutes.
+	shows(t, m, "kubectl -n kube-node-lease get lease shop-3", `shop-3 +shop-3`)
 	f.kill("shop-3")
 	shows(t, m, approve+" --erase", `is approved`)
 	for flags, refusal := range map[string]string{
