@@ -233,7 +233,7 @@ func TestVMISO(t *testing.T) {
 	})
 }
 
-// k3osDisk returns a disk as k3OS's installer lays it out for a BIOS, with a cluster, a volume and a config file.
+// k3osDisk returns a disk as k3OS's installer lays it out for a BIOS, with a cluster, a volume, a chart and a config file.
 func k3osDisk(t *testing.T, key string) string {
 	t.Helper()
 	const k3s = "k3os/data/var/lib/rancher/k3s/"
@@ -241,20 +241,23 @@ func k3osDisk(t *testing.T, key string) string {
 	hello, err := os.ReadFile(builtImage(t).Hello)
 	must(t, err)
 	for name, text := range map[string]string{
-		"k3os/system/config.yaml":                 "ssh_authorized_keys: [" + key + "]\nk3os: {labels: {shop: '7'}}",
-		"k3os/data/var/lib/rancher/k3os/hostname": "k3os-4711\n",
-		"k3os/data/srv/notes":                     "moved\n",
-		"k3os/data/home/rancher/notes":            "mine\n",
-		k3s + "storage/pvc-1_shop_sales/monday":   "42 loaves\n",
-		k3s + "server/manifests/coredns.yaml":     "k3s's own",
-		k3s + "server/manifests/own.yaml":         "{apiVersion: v1, kind: ConfigMap, metadata: {name: own, namespace: shop}}",
-		k3s + "agent/images/hello.tar":            string(hello),
+		"k3os/system/config.yaml":                    "ssh_authorized_keys: [" + key + "]\nk3os: {labels: {shop: '7'}}",
+		"k3os/data/var/lib/rancher/k3os/hostname":    "k3os-4711\n",
+		"k3os/data/srv/notes":                        "moved\n",
+		"k3os/data/home/rancher/notes":               "mine\n",
+		k3s + "storage/pvc-1_shop_sales/monday":      "42 loaves\n",
+		k3s + "server/manifests/coredns.yaml":        "k3s's own",
+		k3s + "server/manifests/own.yaml":            "{apiVersion: v1, kind: ConfigMap, metadata: {name: own, namespace: shop}}",
+		k3s + "server/static/own/Chart.yaml":         "{apiVersion: v2, name: own, version: 1.0.0}",
+		k3s + "server/static/own/templates/map.yaml": "{apiVersion: v1, kind: ConfigMap, metadata: {name: from-chart, namespace: shop}}",
+		k3s + "agent/images/hello.tar":               string(hello),
 	} {
 		must(t, os.MkdirAll(filepath.Dir(filepath.Join(tree, name)), 0o755))
 		must(t, os.WriteFile(filepath.Join(tree, name), []byte(text), 0o644))
 	}
 	for _, argv := range [][]string{
 		{"tar", "-C", filepath.Join(tree, k3s, "server"), "-xf", "../../pkg/store/k3s/testdata/db.tar.zst"},
+		{"tar", "-C", filepath.Join(tree, k3s, "server/static"), "-czf", filepath.Join(tree, k3s, "server/static/own.tgz"), "own"},
 		{"mke2fs", "-q", "-t", "ext4", "-L", "K3OS_STATE", "-d", tree, "-E", "offset=1048576", path, "4G"},
 	} {
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
@@ -288,6 +291,7 @@ func TestVMTakeover(t *testing.T) {
 	prints(t, m, "kubectl -n shop exec deploy/till -- /bin/busybox sh -c 'cat /sales/monday /home/notes; echo $PIN'", `^42 loaves\nmine\n4711\n`)
 	t.Log(shows(t, m, "kubectl -n shop get svc/till ep/printer cm/own; kubectl -n shop get ing,cronjob,pdb,hpa,breads",
 		`(?s)10\.43\.7\.7 +10\.0\.2\.15.*192\.0\.2\.9:9100.*configmap/own.*ingress.*cronjob.*poddisruptionbudget.*horizontalpodautoscaler.*rye`))
+	shows(t, m, "kubectl -n shop get cm/from-chart -o name", `^configmap/from-chart$`)
 	shows(t, m, "kubectl get pods -A --no-headers | wc -l; cairnctl status", `^1\nHealthy`)
 	shows(t, m, "cat /srv/notes", `^moved$`)
 	does(t, m, "kubectl -n shop delete deploy/till pvc/sales --wait=false")
