@@ -62,9 +62,9 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// open starts the store whose member is in dir, as cairn-store does.
+// open starts the store whose member is in dir, as cairn-store does with a lone member.
 func open(dir string) (*store.Backend, func() error, error) {
-	found, err := damage.Inspect(dir)
+	found, err := damage.InspectLastCopy(dir)
 	if err == nil {
 		err = cmp.Or(found.Err(), damage.Repair(found))
 	}

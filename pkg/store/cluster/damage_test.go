@@ -4,6 +4,7 @@ package cluster
 
 import (
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -15,6 +16,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/cairn-os/cairn/pkg/store/damage"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -165,6 +167,30 @@ func TestLoneDamage(t *testing.T) {
 	if err != nil || len(after) != len(before) {
 		t.Errorf("the directory has %d files, %v; had %d: nothing may be changed", len(after), err, len(before))
 	}
+}
+
+// TestLoneUnfinishedWrite: the checksum of a write that a power cut left unfinished happens to be off by one bit.
+func TestLoneUnfinishedWrite(t *testing.T) {
+	c := newTestCluster(t)
+	n := c.add(func(o *Config) { o.Network, o.Join = nil, nil })
+	written := fill(t, c.client(t, n), "/t/a", 20)
+	c.halt(n)
+	const segment = "0100000000000000" + // the format
+		"3236333f" + "01000000" + // checksums of the header and of the data; that of zeros is 0
+		"0100000000000000" + "0100000000000000" + "0100000000100000" // one entry, of term 1: a command of 4 KiB
+	begin, err := hex.DecodeString(segment)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := memberDir(n.config.Dir)
+	if err := os.WriteFile(filepath.Join(dir, "open-1"), append(begin, make([]byte, 8<<20-len(begin))...), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if report, err := damage.Inspect(dir); err != nil || !strings.Contains(report.String(), "data of a batch do not match their checksum, and one flipped bit") {
+		t.Fatalf("the write does not look like one with a flipped bit: %v\n%s", err, report)
+	}
+	c.start(n)
+	compare(t, c.client(t, n), written)
 }
 
 // exhausted waits until a node ends because its disk is full to the end; its

@@ -56,7 +56,7 @@ func (p *preparation) run() error {
 	return p.rejoin(report.Empty)
 }
 
-// setAside moves a damaged directory away if other members have the data. If nobody has, it returns an error that says what to do.
+// setAside moves a damaged directory away if other members have the data. If nobody has, keepLastCopy decides.
 func (p *preparation) setAside(report damage.Report) error {
 	others, err := p.others()
 	if err != nil {
@@ -67,11 +67,7 @@ func (p *preparation) setAside(report damage.Report) error {
 		return err
 	}
 	if p.config.Network == nil || sole || len(others) == 0 {
-		err := damage.Refusal(report, p.newestSnapshot())
-		if len(others) > 0 {
-			return fmt.Errorf("%w. A standby has a copy, perhaps without the last writes: `cairnctl store recover` on %s makes a cluster of it", err, others[0].Name)
-		}
-		return err
+		return p.keepLastCopy(report, others)
 	}
 	if id, err := member.ReadIdentity(report.Dir); err == nil {
 		p.replaces = id.ID
@@ -83,6 +79,24 @@ func (p *preparation) setAside(report damage.Report) error {
 	p.log.Error("store: this member's data are damaged; they were set aside, and the member gets a copy from the others",
 		"damage", report.Err(), "path", path, "error", err)
 	return nil
+}
+
+// keepLastCopy lets the only voter start if a power cut can explain what was found. Otherwise it returns an error that says what
+// to do.
+func (p *preparation) keepLastCopy(found damage.Report, standbys []peer.Entry) error {
+	report, err := damage.InspectLastCopy(found.Dir)
+	if err != nil {
+		return err
+	}
+	if !report.Damaged() {
+		p.log.Warn("store: the last write is dropped as unfinished, because a power cut explains it too", "damage", found.Err())
+		return damage.Repair(report)
+	}
+	err = damage.Refusal(report, p.newestSnapshot())
+	if len(standbys) > 0 {
+		return fmt.Errorf("%w. A standby has a copy, perhaps without the last writes: `cairnctl store recover` on %s makes a cluster of it", err, standbys[0].Name)
+	}
+	return err
 }
 
 // rejoin makes a member without data join the members that its address book or its machine knows. It must not found a second

@@ -68,7 +68,7 @@ type Recovery struct {
 // [Restore].
 func PrepareRecovery(ctx context.Context, dir string, log *slog.Logger) (_ *Recovery, err error) {
 	r := &Recovery{dir: dir, log: log}
-	report, err := damage.Inspect(memberDir(dir))
+	report, err := damage.InspectLastCopy(memberDir(dir))
 	switch {
 	case err != nil:
 		return nil, err
@@ -125,7 +125,7 @@ func (r *Recovery) read(ctx context.Context) (info snapshot.Info, err error) {
 	if err := copyMember(ctx, memberDir(r.dir), at); err != nil {
 		return info, err
 	}
-	report, err := damage.Inspect(at)
+	report, err := damage.InspectLastCopy(at)
 	if err == nil {
 		err = damage.Repair(report)
 	}

@@ -10,8 +10,8 @@
 // # Use
 //
 // Before each start of a member, call Inspect. If the directory is damaged, a member of a cluster calls SetAside and joins again
-// with a new ID, and a lone member stops with Refusal. Otherwise call Repair and start the member. Call UpdateMark after the
-// start, every ten minutes, and after the stop.
+// with a new ID. A lone member calls InspectLastCopy, and stops with Refusal if that agrees. Otherwise call Repair and start the
+// member. Call UpdateMark after the start, every ten minutes, and after the stop.
 //
 // # What dqlite does, and what Inspect answers
 //
@@ -52,7 +52,7 @@
 // # What Inspect cannot see
 //
 //   - Sectors of the very last write that read as zeros: an unfinished write looks the same.
-//   - Damage of more than one bit in the last write, if one of its sectors was all zeros.
+//   - Damage of more than one bit in the last write, if one of its sectors was all zeros. InspectLastCopy misses a single bit too.
 //   - The loss of the whole open segment, or of its end exactly between two batches. The mark limits this to entries since the last
 //     closed segment, at most the entries between two snapshots.
 //

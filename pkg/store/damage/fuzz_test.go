@@ -21,7 +21,7 @@ func FuzzSegment(f *testing.F) {
 			t.Errorf("a closed segment of %d entries up to byte %d of %d passes", closed.entries, closed.end, len(data))
 		}
 		var a, b segment
-		one, two := a.readOpen(data), b.readOpen(bytes.Clone(data))
+		one, two := a.readOpen(data, false), b.readOpen(bytes.Clone(data), false)
 		if (one == nil) != (two == nil) || a.end > max(len(data), formatSize) {
 			t.Errorf("open segment: %v, then %v; ends at %d of %d", one, two, a.end, len(data))
 		}

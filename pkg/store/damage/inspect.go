@@ -34,6 +34,8 @@ type inspection struct {
 	open    []*segment
 	hasData bool // there is a part of a log or of a snapshot
 	buffer  []byte
+	// lastCopy: see InspectLastCopy.
+	lastCopy bool
 }
 
 // Inspect reads the directory of a member that does not run, as dqlite does when it starts, and changes nothing. A directory
@@ -41,8 +43,16 @@ type inspection struct {
 //
 // Inspect reads each file once, at 0.8 GB/s if the disk is as fast (measured on one core of a server). A store of 25 MB of
 // data has about 50 MB of files.
-func Inspect(dir string) (Report, error) {
-	in := &inspection{dir: dir, report: Report{Dir: dir}}
+func Inspect(dir string) (Report, error) { return inspectDir(dir, false) }
+
+// InspectLastCopy is Inspect for data that no other member can replace. The two differ if the last write has a sector of zeros, and
+// one flipped bit also explains its checksum. That happens by chance to one in 130,000 unfinished writes of 4 KiB. Inspect
+// calls it damage, which costs a copy of the data. InspectLastCopy calls it unfinished, so that no power cut leaves a store
+// waiting for a person. If a bit did flip, that one write is lost.
+func InspectLastCopy(dir string) (Report, error) { return inspectDir(dir, true) }
+
+func inspectDir(dir string, lastCopy bool) (Report, error) {
+	in := &inspection{dir: dir, lastCopy: lastCopy, report: Report{Dir: dir}}
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		in.report.Empty = true

@@ -220,6 +220,36 @@ func TestInspect(t *testing.T) {
 	}
 }
 
+// TestLastCopy: only a last write that may be unfinished gets the benefit of the doubt.
+func TestLastCopy(t *testing.T) {
+	three := commands(3, 2)
+	size := (len(three) - formatSize) / 3
+	// doubtful clears a sector of the batch at offset at, and gives it a checksum that is off by one bit.
+	doubtful := func(at int) []byte {
+		data := change(three, (at+1024)/sector*sector, make([]byte, sector)...)
+		binary.LittleEndian.PutUint32(data[at+4:], checksum(data[at+size-2048:at+size])^1)
+		return data
+	}
+	for name, c := range map[string]struct {
+		segment []byte
+		want    State
+	}{
+		"last write, with a sector of zeros":    {doubtful(formatSize + 2*size), Whole},
+		"earlier write, with a sector of zeros": {doubtful(formatSize + size), Damaged},
+		"last write, whole but for one bit":     {change(three, len(three)-100, three[len(three)-100]^4), Damaged},
+	} {
+		t.Run(name, func(t *testing.T) {
+			strict := inspect(t, base(map[string][]byte{"open-1": padded(c.segment)}))
+			if !strict.Damaged() || !strings.Contains(strict.String(), "one flipped bit") {
+				t.Errorf("Inspect finds no flipped bit:\n%s", strict)
+			}
+			if r, err := InspectLastCopy(strict.Dir); err != nil || r.State() != c.want {
+				t.Errorf("InspectLastCopy: %v; want %v\n%s", err, c.want, r)
+			}
+		})
+	}
+}
+
 // TestRepair mends what it may, after which nothing is left to mend.
 func TestRepair(t *testing.T) {
 	for name, files := range map[string]map[string][]byte{

@@ -44,7 +44,7 @@ func (in *inspection) readSegments() {
 		case i < len(in.closed):
 			s.finding = s.readClosed(buf)
 		default:
-			s.finding = s.readOpen(buf)
+			s.finding = s.readOpen(buf, in.lastCopy)
 		}
 	}
 }

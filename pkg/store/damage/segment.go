@@ -86,8 +86,8 @@ func (s *segment) readClosed(buf []byte) *Finding {
 }
 
 // readOpen reads the content of an open segment as uvSegmentLoadOpen does. Then it checks what dqlite does not: whether
-// something that dqlite would drop as an unfinished write had been stored before.
-func (s *segment) readOpen(buf []byte) *Finding {
+// something that dqlite would drop as an unfinished write had been stored before. For lastCopy, see InspectLastCopy.
+func (s *segment) readOpen(buf []byte, lastCopy bool) *Finding {
 	s.size, s.end = len(buf), formatSize
 	if len(buf) == 0 {
 		s.zero = true
@@ -121,7 +121,7 @@ func (s *segment) readOpen(buf []byte) *Finding {
 		return damaged(s.name, "at byte %d: %s", f.offset, f.text)
 	}
 	s.torn = true
-	if why := s.stored(buf, f); why != "" {
+	if why := s.stored(buf, f, lastCopy); why != "" {
 		return damaged(s.name, "at byte %d: %s, and %s: dqlite would take it for the end of the log and forget stored entries", f.offset, f.text, why)
 	}
 	return nil
@@ -129,8 +129,8 @@ func (s *segment) readOpen(buf []byte) *Finding {
 
 // stored says why the batch that dqlite would take for the end of the log had been stored before. It returns "" for a write
 // that did not finish, which dqlite may drop.
-func (s *segment) stored(buf []byte, f *fault) string {
-	if f.flipped(buf) {
+func (s *segment) stored(buf []byte, f *fault, lastCopy bool) string {
+	if !lastCopy && f.flipped(buf) {
 		return "one flipped bit explains it"
 	}
 	until := f.headerEnd
