@@ -45,9 +45,9 @@
 // # How to tell an unfinished write from a stored one
 //
 // dqlite writes one thing at a time, behind what is there, into a segment of zeros, and disks write whole sectors. So an
-// unfinished write has a sector of zeros, no later write follows it, and its checksum is not off by exactly one bit. (A member that
-// lags may write several commands at once. If such a write is unfinished in its first part, Inspect calls it damage. That costs a
-// copy of the data, and only one member at a time can be in that state.)
+// unfinished write has a sector of zeros, no later write follows it, and its checksum is rarely off by exactly one bit; see
+// InspectLastCopy. (A member that lags may write several commands at once. If such a write is unfinished in its first part, Inspect
+// calls it damage. That costs a copy of the data, and only one member at a time can be in that state.)
 //
 // # What Inspect cannot see
 //

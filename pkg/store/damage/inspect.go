@@ -34,7 +34,7 @@ type inspection struct {
 	open    []*segment
 	hasData bool // there is a part of a log or of a snapshot
 	buffer  []byte
-	// lastCopy: see InspectLastCopy.
+	// lastCopy means that no other member can replace the data.
 	lastCopy bool
 }
 
@@ -47,8 +47,8 @@ func Inspect(dir string) (Report, error) { return inspectDir(dir, false) }
 
 // InspectLastCopy is Inspect for data that no other member can replace. The two differ if the last write has a sector of zeros, and
 // one flipped bit also explains its checksum. That happens by chance to one in 130,000 unfinished writes of 4 KiB. Inspect
-// calls it damage, which costs a copy of the data. InspectLastCopy calls it unfinished, so that no power cut leaves a store
-// waiting for a person. If a bit did flip, that one write is lost.
+// calls it damage, which costs a copy of the data. InspectLastCopy calls it unfinished, because the store would otherwise wait
+// for a person. If a bit did flip, that one write is lost.
 func InspectLastCopy(dir string) (Report, error) { return inspectDir(dir, true) }
 
 func inspectDir(dir string, lastCopy bool) (Report, error) {
