@@ -133,6 +133,25 @@ func (a *Applier) Exists(ctx context.Context, m Manifest) (bool, error) {
 	return len(u.stored.Status.Objects) > 0, nil
 }
 
+// Unfinished reports whether the last Sync of a manifest failed or was interrupted, as by a power cut.
+func (a *Applier) Unfinished(ctx context.Context, m Manifest) (bool, error) {
+	u, err := a.load(ctx, m)
+	if err != nil {
+		return false, err
+	}
+	return u.stored.Status.unfinished(), nil
+}
+
+// Abandon gives up a manifest that is Unfinished: its Addon forgets the failure and the objects, which stay in the cluster. It does
+// nothing to any other manifest.
+func (a *Applier) Abandon(ctx context.Context, m Manifest) error {
+	u, err := a.load(ctx, m)
+	if err != nil || !u.stored.Status.unfinished() {
+		return err
+	}
+	return a.store(ctx, u, status{State: stateApplied, Kept: u.stored.Status.Kept})
+}
+
 // state is the content of an Addon.
 type state struct {
 	Spec struct {
@@ -152,6 +171,8 @@ type status struct {
 	// KeptNames is Kept in one line, for kubectl's column. write sets it.
 	KeptNames string `json:"keptNames,omitempty"`
 }
+
+func (s status) unfinished() bool { return s.State == stateApplying || s.State == stateFailed }
 
 // The states of an Addon.
 const (

@@ -7,6 +7,7 @@ package ingress
 import (
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"slices"
 	"time"
@@ -56,6 +57,8 @@ spec: {chart: ` + Chart + `, forceConflicts: true, set: {cairn: %q}}
 	interval = 30 * time.Second
 )
 
+var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
+
 // routeKinds are the resources of traefik.io that ask for Traefik, as an Ingress does.
 var routeKinds = []string{"ingressroutes", "ingressroutetcps", "ingressrouteudps"}
 
@@ -70,6 +73,7 @@ type installer struct {
 	dynamic dynamic.Interface
 	applier *deploy.Applier
 	events  record.EventRecorder
+	files   fs.FS // has the files of the kinds
 
 	ingresses, classes, configs cache.SharedIndexInformer
 	routes                      []cache.SharedIndexInformer
@@ -81,7 +85,10 @@ type installer struct {
 
 // Run works until ctx ends.
 func Run(ctx context.Context, client kubernetes.Interface, d dynamic.Interface, applier *deploy.Applier) error {
-	in := &installer{client: client, dynamic: d, applier: applier, events: event.NewRecorder(ctx, client, "ingress"), applied: map[string]bool{}}
+	in := &installer{
+		client: client, dynamic: d, applier: applier, events: event.NewRecorder(ctx, client, "ingress"), files: os.DirFS(dir),
+		applied: map[string]bool{},
+	}
 	on, err := applier.Exists(ctx, deploy.BuiltIn(enabled.Traefik, nil))
 	if err != nil {
 		return err
@@ -119,13 +126,14 @@ func (in *installer) offerKinds(ctx context.Context, on bool) error {
 	if err != nil {
 		return err
 	}
-	if in.ownKinds = existing == nil || deploy.IsBuiltIn(existing); on || !in.ownKinds {
-		return nil
-	}
+	in.ownKinds = existing == nil || deploy.IsBuiltIn(existing)
 	if existing == nil {
-		if err := in.define(ctx, traefikKinds); err != nil {
-			return err
-		}
+		err = in.define(ctx, traefikKinds)
+	} else {
+		err = in.finish(ctx, traefikKinds)
+	}
+	if err != nil || on || !in.ownKinds {
+		return err
 	}
 	in.applied[traefikKinds] = false
 	return in.applier.Disown(ctx, deploy.BuiltIn(traefikKinds, nil))
@@ -137,7 +145,6 @@ func (in *installer) definition(ctx context.Context, kinds string) (*unstructure
 	if kinds == gatewayKinds {
 		last = "referencegrants.gateway.networking.k8s.io"
 	}
-	definitions := schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 	existing, err := in.dynamic.Resource(definitions).Get(ctx, last, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil, nil
@@ -150,14 +157,26 @@ func (in *installer) define(ctx context.Context, kinds string) error {
 	if in.applied[kinds] {
 		return nil
 	}
-	if existing, err := in.definition(ctx, kinds); err != nil || existing != nil && !deploy.IsBuiltIn(existing) {
+	existing, err := in.definition(ctx, kinds)
+	if err != nil {
 		return err
 	}
-	text, err := os.ReadFile(dir + kinds + ".yaml")
+	if existing != nil && !deploy.IsBuiltIn(existing) {
+		return in.applier.Abandon(ctx, deploy.BuiltIn(kinds, nil))
+	}
+	text, err := fs.ReadFile(in.files, kinds+".yaml")
 	if err != nil {
 		return err
 	}
 	return in.apply(ctx, kinds, text)
+}
+
+// finish repeats a define that failed or was interrupted. Its last definition may exist all the same.
+func (in *installer) finish(ctx context.Context, kinds string) error {
+	if unfinished, err := in.applier.Unfinished(ctx, deploy.BuiltIn(kinds, nil)); !unfinished {
+		return err
+	}
+	return in.define(ctx, kinds)
 }
 
 func (in *installer) apply(ctx context.Context, manifest string, text []byte) error {
@@ -173,10 +192,12 @@ func (in *installer) install(ctx context.Context) error {
 	if err := in.define(ctx, traefikKinds); err != nil {
 		return err
 	}
+	defineGateways := in.finish
 	if slices.ContainsFunc(changes.List[unstructured.Unstructured](in.configs), wantsGateways) {
-		if err := in.define(ctx, gatewayKinds); err != nil {
-			return err
-		}
+		defineGateways = in.define
+	}
+	if err := defineGateways(ctx, gatewayKinds); err != nil {
+		return err
 	}
 	return in.apply(ctx, enabled.Traefik, fmt.Appendf(nil, helmChart, release.Version))
 }
