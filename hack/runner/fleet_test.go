@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -92,6 +93,14 @@ func newFleet(t *testing.T, specs ...fleetSpec) *fleet {
 		}
 	})
 	return f
+}
+
+// useRoomyDisk gives the machines, before they start, a file system in memory that is nearly empty. Otherwise they share this machine's,
+// and if less than a tenth of that is free, their trash gives up a deleted volume within seconds.
+func (f *fleet) useRoomyDisk() {
+	f.t.Helper()
+	must(f.t, unix.Mount("tmpfs", f.dir, "tmpfs", 0, "size=16g"))
+	f.t.Cleanup(func() { must(f.t, unix.Unmount(f.dir, unix.MNT_DETACH)) }) // the machines have mounts of their own
 }
 
 // start powers a machine on; one that was on before finds its data.

@@ -245,6 +245,7 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 	lane.Long(t, "pkg/backup", "pkg/boot/restore")
 	const passphrase = "oven tulip gravel monday"
 	f, o := newFleet(t), newOwner(t)
+	f.useRoomyDisk()
 	m := f.blank(fleetSpec{name: "bakery", address: "10.88.0.143", config: "cairn: {labels: {shop: bakery}, backup: {passphrase: " + passphrase + "}}"})
 	does(t, m, createSecret)
 	does(t, m, "kubectl apply -f -", onClaim("sales", builtImage(t).HelloTag, ""))

@@ -82,6 +82,7 @@ func wellAtOnce(t *testing.T, m Machine, command string) {
 func TestNativeVolumes(t *testing.T) {
 	lane.Require(t, "native")
 	f := newFleet(t)
+	f.useRoomyDisk()
 	m := f.mustStart(first("vol-tried", "10.88.0.160"))
 	openTill(t, m, "vol-tried")
 	does(t, m, "kubectl run bare --image cairn.local/hello:1")
@@ -118,6 +119,7 @@ func TestNativeAgentVolumes(t *testing.T) {
 	lane.Require(t, "native")
 	lane.Long(t, "pkg/cluster/volumes", "pkg/kube/addons/storage", "pkg/kube/recreate", "pkg/kube/control/nodes")
 	f := newFleet(t, first("vol-hub", "10.88.0.161"), agent("vol-new", "10.88.0.162", "https://10.88.0.161:6443"))
+	f.useRoomyDisk()
 	f.startAll()
 	hub := f.machine("vol-hub")
 	openTill(t, hub, "vol-new")
