@@ -12,13 +12,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
 
-// olderCommit is a commit with the minor version of Kubernetes before the image's: it moves on with that.
-const olderCommit = "dfdd958"
-
-// olderVersion is the version that the release of olderCommit gets.
+// olderVersion is the version of the release that has the older Kubernetes.
 const olderVersion = "0.0.9-dev"
 
 // TestNativeKubernetesUpgrade takes a cluster from one minor version of Kubernetes to the next, and one server back: both
@@ -48,17 +46,15 @@ func TestNativeKubernetesUpgrade(t *testing.T) {
 	waitPods(ctx, t, f.access(ctx, t, "shop-3"), "older", 5)
 }
 
-// buildOlder builds the release of olderCommit, which also has the older store and containerd. Machines in namespaces run no kernel,
-// so it gets an empty one, which compiles in minutes. The Go of this run compiles it: its own build.sh would fetch another Go.
+// buildOlder builds the last commit with the Kubernetes and the containerd of testdata/older-kubernetes.sh.
 func buildOlder(t *testing.T) *image.Output {
 	t.Helper()
 	dir := t.TempDir()
-	const script = `git clone -q ../.. "$1" && cd "$1" && git checkout -q "$2" &&
-		rm kernel-config/*.config && printf 'CONFIG_%s=y # the build needs it\n' 64BIT MODULES >kernel-config/common.config &&
+	const script = `git clone -q ../.. "$1" && cd "$1" && sh hack/runner/testdata/older-kubernetes.sh "$2" &&
 		go run -tags grpcnotrace ./pkg/build/mkimage image --version "$3"`
-	build := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", dir, olderCommit, olderVersion)
+	build := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", dir, binaries.Tags, olderVersion)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v\n%s", olderCommit, err, out)
+		t.Fatalf("build the older release: %v\n%s", err, out)
 	}
 	older, err := image.Load(filepath.Join(dir, "out/amd64"))
 	if err != nil {
