@@ -193,7 +193,7 @@ func TestBoardNetboot(t *testing.T) {
 // TestVMOwnPXEServer starts the files of "build.sh netboot" from dnsmasq, set up as the manual says.
 func TestVMOwnPXEServer(t *testing.T) {
 	lane.Require(t, "vm")
-	lane.Long(t, "pkg/machine/netboot")
+	lane.Long(t, "pkg/machine/netboot", "pkg/boot/live", "pkg/build/image")
 	b, err := image.New(t.Context(), image.Options{Repo: "../.."})
 	must(t, err)
 	dir := filepath.Join(t.TempDir(), "netboot")

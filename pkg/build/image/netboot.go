@@ -9,6 +9,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
+	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/live/pack"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
@@ -68,7 +69,8 @@ func (b *Builder) Netboot(built *Output, arguments, dir string) error {
 	}
 	delete(files, "slot.env")
 	console := config.Salvage([]config.Source{config.CommandLine(cmdline.Parse(arguments))}).Cairn.SerialConsole
-	files[netboot.ScriptFile] = []byte(netboot.Script(bootargs.WithConsole(env["cmdline"], console) + " " + arguments))
+	own := bootargs.WithConsole(env["cmdline"]+" "+live.KernelArgument, console)
+	files[netboot.ScriptFile] = []byte(netboot.Script(own + " " + arguments))
 	loaders, _ := filepath.Glob(filepath.Join(built.Tree, netboot.LoaderDir, "*")) // the pattern is right
 	for _, path := range loaders {
 		if files[filepath.Base(path)], err = os.ReadFile(path); err != nil {
