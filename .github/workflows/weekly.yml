@@ -22,7 +22,6 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-          fetch-depth: 0 # a test upgrades from an older commit
       - uses: mamba-org/setup-micromamba@v2 # the tests get Traefik from conda-forge
         with:
           init-shell: none
