@@ -49,6 +49,11 @@ var raceFlags = []string{
 	"-ldflags=-linkmode=external",                         // Go's linker cannot link the detector with static C libraries
 }
 
+// raceEnv goes with raceFlags. A package that is compiled with -race=false would call Go's allocators for single sizes, which do not tell
+// the detector that memory is new. It would then report a race with whatever had the same address before (cmd/compile,
+// sizeSpecializedMallocEnabled).
+var raceEnv = []string{"CGO_ENABLED=1", "GOEXPERIMENT=nosizespecializedmalloc"}
+
 // lanePackages hold the tests of the lanes that start machines.
 var lanePackages = map[string][]string{
 	"native":      {"./hack/nodens/...", "./hack/bench/clusterbench/...", "./hack/runner/..."},
@@ -122,8 +127,8 @@ func unitCommands(ctx context.Context, o Options, timeout string) ([]command, er
 		lint("lint for 32 bits", append(target.ARMv7.GoEnv(), noCgo...), "-tests=false", "./init/...", "./pkg/cmd/cairnctl", "./pkg/machine/clock"),
 		lint("lint for workstations", append([]string{"GOOS=darwin"}, noCgo...), "-tests=false", "-checks=inherit,-U1000", "./pkg/cmd/cairnctl"),
 		goTest("unit", o, noCgo, "-p=2", timeout, without(pure, raced)),
-		goTest("race", o, []string{"CGO_ENABLED=1"}, "-p=2", timeout, slices.Concat(raceFlags, raced)),
-		goTest("race store", o, o.StoreEnv, "-p=2", timeout, slices.Concat(raceFlags, racedStore)),
+		goTest("race", o, raceEnv, "-p=2", timeout, slices.Concat(raceFlags, raced)),
+		goTest("race store", o, slices.Concat(o.StoreEnv, raceEnv), "-p=2", timeout, slices.Concat(raceFlags, racedStore)),
 		goTest("store", o, o.StoreEnv, "-p=2", timeout, without(store, racedStore)),
 	}, nil
 }
