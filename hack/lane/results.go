@@ -153,7 +153,8 @@ var reported = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
 // failLines is how many messages of a failed test the summary repeats.
 const failLines = 5
 
-// failReason returns the first lines of the last messages of a test. The summary repeats them, because CI may keep only the end of a log.
+// failReason returns the first lines of the last messages of a test, and its first data race. The summary repeats them, because CI
+// may keep only the end of a log.
 func failReason(output *bytes.Buffer) string {
 	if output == nil {
 		return ""
@@ -164,7 +165,30 @@ func failReason(output *bytes.Buffer) string {
 			messages = append(messages, "    "+shorten(strings.TrimSpace(line))+"\n")
 		}
 	}
-	return strings.Join(messages[max(0, len(messages)-failLines):], "")
+	return strings.Join(messages[max(0, len(messages)-failLines):], "") + raceReason(output.String())
+}
+
+// raceFrames is how many calls of each stack of a data race the summary repeats.
+const raceFrames = 6
+
+// raceReason returns the tops of the stacks in the race detector's first report, or "" if there is none. A race may take hundreds of
+// runs to come again. The format is that of go.dev/doc/articles/race_detector: a heading, then two lines for each call.
+func raceReason(output string) string {
+	_, report, found := strings.Cut(output, "WARNING: DATA RACE\n")
+	if !found {
+		return ""
+	}
+	report, _, _ = strings.Cut(report, "\n==================")
+	var reason strings.Builder
+	for stack := range strings.SplitSeq(report, "\n\n") {
+		lines := strings.Split(stack, "\n")
+		fmt.Fprintf(&reason, "    %s\n", lines[0])
+		for i := 2; i < len(lines) && i <= 2*raceFrames; i += 2 {
+			place, _, _ := strings.Cut(strings.TrimSpace(lines[i]), " +0x")
+			fmt.Fprintf(&reason, "      %s\n", strings.TrimPrefix(place, module))
+		}
+	}
+	return reason.String()
 }
 
 // shorten leaves out the middle of a long message. The start says what failed, and the end says why.

@@ -70,3 +70,32 @@ func TestShortenKeepsTheCause(t *testing.T) {
 		t.Errorf("shorten() = %q; want its start and its end in 300 characters", got)
 	}
 }
+
+func TestFailReasonKeepsADataRace(t *testing.T) {
+	const output = `=== RUN   TestA
+==================
+WARNING: DATA RACE
+Write at 0x00c000018168 by goroutine 8:
+  github.com/cairn-os/cairn/pkg/a.(*T).set()
+      github.com/cairn-os/cairn/pkg/a/a.go:9 +0x44
+  sync.(*WaitGroup).Go.func1()
+      sync/waitgroup.go:258 +0x5d
+
+Previous read at 0x00c000018168 by goroutine 7:
+  github.com/cairn-os/cairn/pkg/a.TestA()
+      github.com/cairn-os/cairn/pkg/a/a_test.go:12 +0xb8
+==================
+    time=2026 msg=starting
+    testing.go:1867: race detected during execution of test
+`
+	const want = `    testing.go:1867: race detected during execution of test
+    Write at 0x00c000018168 by goroutine 8:
+      pkg/a/a.go:9
+      sync/waitgroup.go:258
+    Previous read at 0x00c000018168 by goroutine 7:
+      pkg/a/a_test.go:12
+`
+	if diff := cmp.Diff(want, failReason(bytes.NewBufferString(output))); diff != "" {
+		t.Errorf("failReason() (-want +got):\n%s", diff)
+	}
+}
