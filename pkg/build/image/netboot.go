@@ -9,10 +9,8 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
-	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/live/pack"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/grub"
 	"github.com/cairn-os/cairn/pkg/config"
@@ -63,14 +61,13 @@ func (b *Builder) Netboot(built *Output, arguments, dir string) error {
 			return err
 		}
 	}
-	env, err := slot.DecodeBlock(files["slot.env"])
+	own, err := netboot.LiveArguments(files["slot.env"])
 	if err != nil {
 		return err
 	}
 	delete(files, "slot.env")
 	console := config.Salvage([]config.Source{config.CommandLine(cmdline.Parse(arguments))}).Cairn.SerialConsole
-	own := bootargs.WithConsole(env["cmdline"]+" "+live.KernelArgument, console)
-	files[netboot.ScriptFile] = []byte(netboot.Script(own + " " + arguments))
+	files[netboot.ScriptFile] = []byte(netboot.Script(bootargs.WithConsole(own, console) + " " + arguments))
 	loaders, _ := filepath.Glob(filepath.Join(built.Tree, netboot.LoaderDir, "*")) // the pattern is right
 	for _, path := range loaders {
 		if files[filepath.Base(path)], err = os.ReadFile(path); err != nil {

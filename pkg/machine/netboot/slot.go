@@ -118,10 +118,22 @@ func (s *Slot) mountBoot(boot blockdev.Device) (free int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	variables, err := slot.DecodeBlock(env)
+	if s.arguments, err = LiveArguments(env); err != nil {
+		return 0, err
+	}
 	var st unix.Statfs_t
-	s.arguments, err = variables["cmdline"]+" "+live.KernelArgument, errors.Join(err, unix.Statfs(bootMount, &st))
+	err = unix.Statfs(bootMount, &st)
 	return int64(st.Bfree) * int64(st.Bsize), err
+}
+
+// LiveArguments returns the kernel arguments with which a release runs from memory, given the content of its file slot.env. It
+// returns an error if that is no GRUB environment block.
+func LiveArguments(env []byte) (string, error) {
+	variables, err := slot.DecodeBlock(env)
+	if err != nil {
+		return "", err
+	}
+	return variables["cmdline"] + " " + live.KernelArgument, nil
 }
 
 func (s *Slot) liveSize() int64 { return s.blank.Size() + pack.Size(s.pieces) }
