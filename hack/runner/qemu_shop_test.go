@@ -134,7 +134,10 @@ func (s *shopMachine) testFullDisk(t *testing.T) {
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
+	must(t, s.cluster.waitNode(within(t, bootLimit), s.Name(), corev1.NodeDiskPressure, corev1.ConditionTrue))
 	does(t, s, "rm "+file)
+	// The kubelet fails a pod that it gets under pressure, and nothing replaces a pod without a controller.
+	must(t, s.cluster.waitNode(within(t, bootLimit), s.Name(), corev1.NodeDiskPressure, corev1.ConditionFalse))
 	if err := s.cluster.createPod(within(t, bootLimit), "after", s.image); err != nil {
 		t.Fatal(err)
 	}

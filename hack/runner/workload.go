@@ -82,20 +82,25 @@ func pollSlowly(ctx context.Context, what string, cond func(context.Context) err
 
 // WaitNodeReady waits until the node name is Ready.
 func (c *Cluster) WaitNodeReady(ctx context.Context, name string) error {
-	return poll(ctx, "node "+name+" is Ready", func(ctx context.Context) (bool, error) {
+	return c.waitNode(ctx, name, corev1.NodeReady, corev1.ConditionTrue)
+}
+
+// waitNode waits until a condition of the node name has a status.
+func (c *Cluster) waitNode(ctx context.Context, name string, condition corev1.NodeConditionType, want corev1.ConditionStatus) error {
+	return poll(ctx, fmt.Sprintf("node %s has %s=%s", name, condition, want), func(ctx context.Context) (bool, error) {
 		node, err := c.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 		if err != nil {
 			return false, err
 		}
 		for _, cond := range node.Status.Conditions {
-			if cond.Type == corev1.NodeReady {
-				if cond.Status == corev1.ConditionTrue {
+			if cond.Type == condition {
+				if cond.Status == want {
 					return true, nil
 				}
 				return false, errors.New(cond.Message)
 			}
 		}
-		return false, errors.New("no Ready condition yet")
+		return false, errors.New("no such condition yet")
 	})
 }
 
