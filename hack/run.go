@@ -45,7 +45,7 @@ func runCommand() *cobra.Command {
 		Long: "Build the image and boot it: in QEMU, or with --native in namespaces of this machine.\n\n" +
 			"Without --check the console stays attached until the machine is off. Meanwhile, in a\n" +
 			"second terminal:\n\n" +
-			"  export KUBECONFIG=out/run/kubeconfig\n  out/run/kubectl get nodes\n" +
+			"  export KUBECONFIG=out/run/kubeconfig\n  out/run/kubectl get nodes,pods\n" +
 			"  ssh -i out/run/ssh_key -p 2222 -o NoHostAuthenticationForLocalhost=yes root@127.0.0.1 cairnctl status\n\n" +
 			"A machine of --native has no ssh: the run prints the command that enters it.\n" +
 			"Ctrl-A X leaves the console and cuts the power.",
@@ -130,23 +130,32 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	}
 }
 
-// announce says how to use a machine: as soon as it can be entered, and again when its node is Ready.
+// announce says how to use a machine: as soon as it can be entered, and again when a pod serves its page.
 func announce(ctx context.Context, m runner.Machine, built *image.Output, dir string, out io.Writer) error {
 	if native, ok := m.(*runner.Native); ok {
 		fmt.Fprintf(out, "==> nsenter --target %d --all --root cairnctl status\r\n", native.PID())
 	}
-	if _, err := runner.Access(ctx, m, built, dir); err != nil {
+	cluster, err := runner.Access(ctx, m, built, dir)
+	if err != nil {
 		return err
 	}
 	fmt.Fprint(out, "\r\n==> Kubernetes starts; without KVM that takes a minute or two\r\n")
-	if _, _, err := m.Console().Wait(ctx, runner.NodeReady, 0); err != nil {
+	if err := cluster.WaitNodeReady(ctx, m.Name()); err != nil {
+		return err
+	}
+	fmt.Fprint(out, "\r\n==> The pod hello starts\r\n")
+	if err := cluster.DeployHello(ctx, built.HelloTag); err != nil {
+		return err
+	}
+	if err := runner.FetchPage(ctx, m.Page()); err != nil {
 		return err
 	}
 	kubectl := "kubectl"
 	if built.KubeCtl != "" {
 		kubectl = filepath.Join(dir, "kubectl")
 	}
-	fmt.Fprintf(out, "\r\n==> Ready. In a second terminal: KUBECONFIG=%s/kubeconfig %s get nodes\r\n", dir, kubectl)
+	fmt.Fprintf(out, "\r\n==> Ready: a pod serves %s\r\n", m.Page())
+	fmt.Fprintf(out, "==> In a second terminal: KUBECONFIG=%s/kubeconfig %s get nodes,pods\r\n", dir, kubectl)
 	return nil
 }
 

@@ -19,9 +19,6 @@ type event struct {
 	after time.Duration // since power-on
 }
 
-// NodeReady matches the line that a machine prints on its console when its node is Ready.
-var NodeReady = regexp.MustCompile(`cairn: node \S+ Ready after`)
-
 // moments are lines of the console that mark the way to Ready.
 var moments = []struct {
 	name string
@@ -30,7 +27,7 @@ var moments = []struct {
 	{"kernel starts", regexp.MustCompile(`Linux version`)},
 	{"first phase", regexp.MustCompile(`phase 1/\d+ `)},
 	{"last phase", regexp.MustCompile(`phase (\d+)/(\d+) services`)},
-	{"node Ready", NodeReady},
+	{"node Ready", regexp.MustCompile(`cairn: node \S+ Ready after`)},
 }
 
 // Check follows m from power-on until a pod of the demonstration image serves
