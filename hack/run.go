@@ -118,7 +118,7 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 		return errors.Join(runner.Check(ctx, m, built, o.dir, out), stop())
 	}
 	go func() {
-		if err := announce(ctx, m, built, o.dir, out); err != nil && ctx.Err() == nil {
+		if err := demonstrate(ctx, m, built, o.dir, out); err != nil && ctx.Err() == nil {
 			fmt.Fprintf(out, "\r\n==> %v\r\n", err)
 		}
 	}()
@@ -130,8 +130,9 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	}
 }
 
-// announce says how to use a machine: as soon as it can be entered, and again when a pod serves its page.
-func announce(ctx context.Context, m runner.Machine, built *image.Output, dir string, out io.Writer) error {
+// demonstrate deploys the pod hello once the node is Ready. It says how to use the machine: as soon as it can be entered, and
+// again when the pod serves its page.
+func demonstrate(ctx context.Context, m runner.Machine, built *image.Output, dir string, out io.Writer) error {
 	if native, ok := m.(*runner.Native); ok {
 		fmt.Fprintf(out, "==> nsenter --target %d --all --root cairnctl status\r\n", native.PID())
 	}
