@@ -111,6 +111,14 @@ type Exit struct {
 	Signal syscall.Signal // what killed it, when Code is -1
 }
 
+// String returns words such as "code 3" or "killed".
+func (e Exit) String() string {
+	if e.Code == -1 {
+		return e.Signal.String()
+	}
+	return fmt.Sprintf("code %d", e.Code)
+}
+
 // Node is a running node. Its methods are safe for concurrent use.
 type Node struct {
 	cfg     Config

@@ -71,7 +71,11 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	go func() {
 		defer close(m.done)
 		exit, err := m.node.Wait(context.WithoutCancel(ctx))
-		fmt.Fprintf(m.console, "%s ended: code %d %v\n", o.Name, exit.Code, err)
+		if err != nil {
+			fmt.Fprintf(m.console, "%s ended: %s, and was not cleaned up: %v\n", o.Name, exit, err)
+			return
+		}
+		fmt.Fprintf(m.console, "%s ended: %s\n", o.Name, exit)
 	}()
 	return m, nil
 }
@@ -93,7 +97,7 @@ func (o NativeOptions) card() config.Interface {
 func (m *Native) Stop(ctx context.Context) error {
 	exit, err := m.node.Stop(ctx)
 	if err == nil && exit.Code != 0 {
-		err = fmt.Errorf("%s powered off with code %d, signal %v", m.o.Name, exit.Code, exit.Signal)
+		err = fmt.Errorf("%s did not power off in order: %s", m.o.Name, exit)
 	}
 	return err
 }

@@ -181,7 +181,7 @@ func (f *fleet) restart(ctx context.Context, t *testing.T, s fleetSpec, command 
 	if out, err := m.Run(ctx, command); err != nil {
 		t.Logf("%s: %s: %v\n%s", s.name, command, err, out) // the machine may end before the program does
 	}
-	if _, _, err := m.Console().Wait(ctx, regexp.MustCompile(`^`+s.name+` ended: code 3 <nil>`), 0); err != nil {
+	if _, _, err := m.Console().Wait(ctx, regexp.MustCompile(`^`+s.name+` ended: code 3$`), 0); err != nil {
 		t.Fatal(err)
 	}
 	f.mustStart(s)

@@ -93,7 +93,7 @@ func (f *fleet) blank(s fleetSpec) *Native {
 func (f *fleet) rebooted(name string) *Native {
 	f.t.Helper()
 	m := f.machine(name)
-	if _, _, err := m.Console().Wait(within(f.t, patience(m)), regexp.MustCompile(`^`+name+` ended: code 3 <nil>`), 0); err != nil {
+	if _, _, err := m.Console().Wait(within(f.t, patience(m)), regexp.MustCompile(`^`+name+` ended: code 3$`), 0); err != nil {
 		f.t.Fatalf("%s does not reboot: %v", name, err)
 	}
 	return f.mustStart(f.specs[name])

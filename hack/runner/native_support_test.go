@@ -114,7 +114,7 @@ func TestNativeSupport(t *testing.T) {
 	})
 	t.Run("restart", func(t *testing.T) {
 		does(t, till, "cairnctl reboot")
-		_, _, err := till.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^till ended: code 3 <nil>`), 0)
+		_, _, err := till.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^till ended: code 3$`), 0)
 		must(t, err)
 		f.kill("till")
 		till = f.mustStart(f.specs["till"])

@@ -108,7 +108,7 @@ func TestNativeMachine(t *testing.T) {
 		if _, err := m.Run(within(t, time.Minute), "reboot"); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^native-1 ended: code 3 <nil>`), 0); err != nil {
+		if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^native-1 ended: code 3$`), 0); err != nil {
 			t.Fatal(err)
 		}
 		if m = startNative(outer, NativeOptions{State: state}); t.Failed() {
