@@ -66,7 +66,7 @@ func runCommand() *cobra.Command {
 	o.image.AddKernelFlags(f)
 	f.IntVar(&o.memory, "memory", 1024, "memory of the QEMU machine in MiB")
 	f.Int64Var(&o.diskGiB, "disk", 8, "size of the QEMU machine's disk in GiB (sparse)")
-	f.DurationVar(&o.timeout, "timeout", 15*time.Minute, "how long --check waits")
+	f.DurationVar(&o.timeout, "timeout", 15*time.Minute, "how long to wait for the pod's page")
 	f.StringVar(&o.config, "config", "", "cloud-config to merge over the demonstration's")
 	f.StringVar(&o.dir, "dir", "out/run", "where the machine's files go")
 	return cmd
@@ -118,8 +118,8 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 		return errors.Join(runner.Check(ctx, m, built, o.dir, out), stop())
 	}
 	go func() {
-		if err := demonstrate(ctx, m, built, o.dir, out); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(out, "\r\n==> %v\r\n", err)
+		if err := demonstrate(ctx, o, m, built, out); err != nil && ctx.Err() == nil {
+			fmt.Fprintf(out, "\r\n==> No pod serves its page: %s\r\n", strings.ReplaceAll(err.Error(), "\n", "\r\n"))
 		}
 	}()
 	select {
@@ -130,33 +130,31 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	}
 }
 
-// demonstrate deploys the pod hello once the node is Ready. It says how to use the machine: as soon as it can be entered, and
-// again when the pod serves its page.
-func demonstrate(ctx context.Context, m runner.Machine, built *image.Output, dir string, out io.Writer) error {
+// demonstrate deploys the pod hello. It says how to use the machine: as soon as that is possible, and again when the pod serves
+// its page. It gives up after --timeout, and the machine runs on.
+func demonstrate(ctx context.Context, o runOptions, m runner.Machine, built *image.Output, out io.Writer) error {
+	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	defer cancel()
+	say := func(text string) { fmt.Fprintf(out, "\r\n==> %s\r\n", text) }
 	if native, ok := m.(*runner.Native); ok {
-		fmt.Fprintf(out, "==> nsenter --target %d --all --root cairnctl status\r\n", native.PID())
+		say(fmt.Sprintf("nsenter --target %d --all --root cairnctl status", native.PID()))
 	}
-	cluster, err := runner.Access(ctx, m, built, dir)
+	cluster, err := runner.Access(ctx, m, built, o.dir)
 	if err != nil {
-		return err
-	}
-	fmt.Fprint(out, "\r\n==> Kubernetes starts; without KVM that takes a minute or two\r\n")
-	if err := cluster.WaitNodeReady(ctx, m.Name()); err != nil {
-		return err
-	}
-	fmt.Fprint(out, "\r\n==> The pod hello starts\r\n")
-	if err := cluster.DeployHello(ctx, built.HelloTag); err != nil {
-		return err
-	}
-	if err := runner.FetchPage(ctx, m.Page()); err != nil {
 		return err
 	}
 	kubectl := "kubectl"
 	if built.KubeCtl != "" {
-		kubectl = filepath.Join(dir, "kubectl")
+		kubectl = filepath.Join(o.dir, "kubectl")
 	}
-	fmt.Fprintf(out, "\r\n==> Ready: a pod serves %s\r\n", m.Page())
-	fmt.Fprintf(out, "==> In a second terminal: KUBECONFIG=%s/kubeconfig %s get nodes,pods\r\n", dir, kubectl)
+	usage := fmt.Sprintf("In a second terminal: KUBECONFIG=%s/kubeconfig %s get nodes,pods", o.dir, kubectl)
+	say("Kubernetes starts; without KVM that takes a minute or two")
+	say(usage)
+	if err := cluster.ServeHello(ctx, m, built.HelloTag, say); err != nil {
+		return err
+	}
+	say("Ready: a pod serves " + m.Page())
+	say(usage)
 	return nil
 }
 

@@ -3,6 +3,7 @@ package runner
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -45,23 +46,32 @@ func Check(ctx context.Context, m Machine, built *image.Output, dir string, out 
 		return causeOf(ctx, err)
 	}
 	mark("kubeconfig fetched")
-	if err := cluster.WaitNodeReady(ctx, m.Name()); err != nil {
+	if err := cluster.ServeHello(ctx, m, built.HelloTag, mark); err != nil {
 		return causeOf(ctx, err)
 	}
-	mark("node Ready, seen from here")
-	if err := cluster.DeployHello(ctx, built.HelloTag); err != nil {
-		return causeOf(ctx, err)
-	}
-	pod, err := cluster.WaitPod(ctx, helloName)
-	if err != nil {
-		return causeOf(ctx, err)
-	}
-	mark("pod " + pod.Name + " ready")
-	if err := FetchPage(ctx, m.Page()); err != nil {
-		return causeOf(ctx, err)
-	}
-	mark("page fetched from " + m.Page())
 	return report(ctx, m, timeline, out)
+}
+
+// ServeHello waits until the node of m is Ready, deploys the demonstration with the image of that tag, and fetches its page.
+// It calls done with the name of each step that has ended. When ctx ends first, the error says what it was waiting for and why.
+func (c *Cluster) ServeHello(ctx context.Context, m Machine, tag string, done func(step string)) error {
+	if err := c.WaitNodeReady(ctx, m.Name()); err != nil {
+		return err
+	}
+	done("node Ready, seen from here")
+	if err := c.DeployHello(ctx, tag); err != nil {
+		return err
+	}
+	pod, err := c.WaitPod(ctx, helloName)
+	if err != nil {
+		return err
+	}
+	done("pod " + pod.Name + " ready")
+	if err := FetchPage(ctx, m.Page()); err != nil {
+		return err
+	}
+	done("page fetched from " + m.Page())
+	return nil
 }
 
 // whileOn returns a context that also ends when m does, with the console's last lines as its cause.
@@ -78,9 +88,9 @@ func whileOn(ctx context.Context, m Machine) (context.Context, context.CancelFun
 	return ctx, func() { cancel(nil) }
 }
 
-// causeOf prefers what ended ctx to the error that the end brought about.
+// causeOf prefers what ended ctx to the error that the end brought about. A deadline or a plain cancellation says less than err.
 func causeOf(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != nil {
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, ctx.Err()) {
 		return cause
 	}
 	return err
