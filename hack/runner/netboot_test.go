@@ -53,19 +53,19 @@ func shopRouter(t *testing.T, options ...string) (*vm.Wire, netspace.Space) {
 	return wire, space
 }
 
-// blankMachine switches on a machine that prefers the network. Its MAC ends in number. The input may be nil.
-func blankMachine(t *testing.T, wire *vm.Wire, firmware vm.Firmware, number int, withDisk bool, input io.Reader) *VM {
+// blankMachine switches on a machine that prefers the network, beside a server. Its MAC ends in number. The input may be nil.
+func blankMachine(t *testing.T, server *VM, firmware vm.Firmware, number int, withDisk bool, input io.Reader) *VM {
 	t.Helper()
-	m := newBlankMachine(t, wire, firmware, number, withDisk, input)
+	m := newBlankMachine(t, server.o.Wire, server.o.Pace, firmware, number, withDisk, input)
 	power(t, m)
 	return m
 }
 
-// newBlankMachine returns the machine of blankMachine, still switched off.
-func newBlankMachine(t *testing.T, wire *vm.Wire, firmware vm.Firmware, number int, withDisk bool, input io.Reader) *VM {
+// newBlankMachine returns the machine of blankMachine, still switched off. A server refuses a machine of another pace than its own.
+func newBlankMachine(t *testing.T, wire *vm.Wire, pace vm.Pace, firmware vm.Firmware, number int, withDisk bool, input io.Reader) *VM {
 	t.Helper()
 	o := VMOptions{
-		Name: fmt.Sprint("blank-", number), Dir: t.TempDir(), Firmware: firmware, MemoryMiB: 1024, Wire: wire, Netboot: true, Input: input,
+		Name: fmt.Sprint("blank-", number), Dir: t.TempDir(), Firmware: firmware, MemoryMiB: 1024, Wire: wire, Pace: pace, Netboot: true, Input: input,
 		Address: netip.MustParsePrefix(fmt.Sprintf("10.89.0.%d/24", number)), Drive: []string{"-smbios", fmt.Sprint("type=1,serial=PF", number)},
 	}
 	if withDisk {
@@ -78,10 +78,14 @@ func newBlankMachine(t *testing.T, wire *vm.Wire, firmware vm.Firmware, number i
 	return m
 }
 
-// netbootServer starts a server at 10.89.0.11, with the keys below cairn.netboot.
+// netbootServer starts a server at 10.89.0.11, with the keys below cairn.netboot. Its clock is slowed: beside two more emulated
+// machines its control plane would miss its deadlines, and start again without end.
 func netbootServer(t *testing.T, wire *vm.Wire, netboot string) *VM {
 	t.Helper()
-	server := newTestVM(t, builtImage(t), VMOptions{MemoryMiB: 2048, Wire: wire, Address: mustPrefix("10.89.0.11"),
+	built := builtImage(t)
+	pace, err := vm.NewPace(t.Context(), 3, built.Target)
+	must(t, err)
+	server := newTestVM(t, built, VMOptions{MemoryMiB: 2048, Pace: pace, Wire: wire, Address: mustPrefix("10.89.0.11"),
 		Config: []byte("cairn: {netboot: {" + netboot + "}, cluster: {node_ip: [10.89.0.11]}, time_zone: Asia/Tokyo}")})
 	power(t, server)
 	prints(t, server, "kubectl get nodes", `vm-1 +Ready`)
@@ -104,7 +108,7 @@ func TestVMNetboot(t *testing.T) {
 	wire, _ := shopRouter(t)
 	server := netbootServer(t, wire, "enabled: true")
 	t.Run("bios", func(t *testing.T) {
-		m := blankMachine(t, wire, vm.BIOS, 21, true, nil)
+		m := blankMachine(t, server, vm.BIOS, 21, true, nil)
 		timed(t, m, `WAITS FOR AN APPROVAL`, `cairnctl machines approve `)
 		line, _ := m.Console().Find(regexp.MustCompile(`cairnctl machines approve `))
 		t.Log(shows(t, server, "cairnctl machines list; cairnctl token list | grep -c netboot", `(?s) waiting +`+strings.Fields(line.Text)[3]+` .* PF21 .*5 GB \(blank\)\n0$`))
@@ -114,13 +118,13 @@ func TestVMNetboot(t *testing.T) {
 	})
 	t.Run("uefi replaces it", func(t *testing.T) {
 		shows(t, server, "cairnctl machines approve --serial PF22 --replace till-07", `is expected`)
-		m := blankMachine(t, wire, vm.UEFI, 22, true, nil)
+		m := blankMachine(t, server, vm.UEFI, 22, true, nil)
 		timed(t, m, `This machine is approved`, `node till-07, slot a`, `node till-07 Ready`)
 		shows(t, server, "kubectl get nodes -l aisle=3; cairnctl machines list | grep -c till-07", `(?s)till-07 +Ready.*\n1$`)
 	})
 	t.Run("diskless", func(t *testing.T) {
 		does(t, server, "cairnctl machines approve --serial PF23 --diskless --hostname kiosk")
-		m := blankMachine(t, wire, vm.BIOS, 23, false, nil)
+		m := blankMachine(t, server, vm.BIOS, 23, false, nil)
 		timed(t, m, `It runs from memory`, `node kiosk Ready`)
 		must(t, m.Kill())
 		restart(t, m, m.o.Drive)
@@ -128,7 +132,7 @@ func TestVMNetboot(t *testing.T) {
 	})
 	t.Run("diskless with data on a disk", func(t *testing.T) {
 		does(t, server, "cairnctl machines approve --serial PF24 --diskless --hostname lab")
-		m := blankMachine(t, wire, vm.BIOS, 24, true, nil)
+		m := blankMachine(t, server, vm.BIOS, 24, true, nil)
 		timed(t, m, `It keeps its data on /dev/vda`, `the data are on /dev/vda`, `node lab Ready`)
 	})
 }
@@ -143,12 +147,12 @@ func TestVMNetbootWithoutRouter(t *testing.T) {
 	server := netbootServer(t, wire, netboot)
 	does(t, server, "cairnctl machines approve --serial PF26 --hostname till-1 --config -",
 		"cairn: {netboot: {"+netboot+"}, network: {interfaces: {eth0: {addresses: [10.89.0.26/24], gateway: 10.89.0.11}}}}")
-	m := blankMachine(t, wire, vm.BIOS, 26, true, nil)
+	m := blankMachine(t, server, vm.BIOS, 26, true, nil)
 	timed(t, m, `This machine is approved`, `install: .*root`)
 	must(t, m.Kill())
 	restart(t, m, m.o.Drive)
 	timed(t, m, `finish the installation`, `node till-1 Ready`)
-	third := blankMachine(t, wire, vm.BIOS, 27, false, nil)
+	third := blankMachine(t, server, vm.BIOS, 27, false, nil)
 	timed(t, third, `WAITS FOR AN APPROVAL`, `Address 10.89.0.1\d\d`)
 	shows(t, server, "cairnctl machines list", `waiting .* PF27 `)
 }
@@ -164,7 +168,7 @@ func TestBoardNetboot(t *testing.T) {
 	server := netbootServer(t, wire, "enabled: true")
 	t.Run("uefi", func(t *testing.T) {
 		does(t, server, "cairnctl machines approve --serial PF29 --hostname till-1")
-		m := blankMachine(t, wire, vm.UEFI, 29, true, nil)
+		m := blankMachine(t, server, vm.UEFI, 29, true, nil)
 		timed(t, m, `This machine is approved`, `node till-1, slot a`, `node till-1 Ready`)
 	})
 	t.Run("u-boot", func(t *testing.T) {
@@ -182,7 +186,7 @@ func TestBoardNetboot(t *testing.T) {
 			commands += fmt.Sprintf("; setenv %s '%s'", variable[1], variable[2])
 		}
 		input, answer := keyboard(t)
-		m := blankMachine(t, wire, vm.UBoot, 28, false, input)
+		m := blankMachine(t, server, vm.UBoot, 28, false, input)
 		answer(m, `Hit any key`, commands+"; run netboot")
 		_, _, err := m.Console().Wait(within(t, clusterLimit), regexp.MustCompile(`Bytes transferred = \d{9}`), 0) // TFTP waits for each block
 		must(t, err)
@@ -208,7 +212,9 @@ func TestVMOwnPXEServer(t *testing.T) {
 	must(t, space.Do(func() error { return serveFolder(t, dir, ":80") }))
 	for number, firmware := range vm.Firmwares(target.AMD64) {
 		t.Run(string(firmware), func(t *testing.T) {
-			expect(t, blankMachine(t, wire, firmware, 30+number, false, nil), `node lab-1, .*services started`)
+			m := newBlankMachine(t, wire, vm.Pace{}, firmware, 30+number, false, nil)
+			power(t, m)
+			expect(t, m, `node lab-1, .*services started`)
 		})
 	}
 }

@@ -243,7 +243,7 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	wire, _ := shopRouter(t)
 	server := netbootServer(t, wire, "enabled: true")
 	does(t, server, "cairnctl machines approve --serial PF31 --hostname till-31 --config -", "cairn: {encryption: {tpm: true}}")
-	m := &watched{VM: newBlankMachine(t, wire, vm.UEFI, 31, true, nil)}
+	m := &watched{VM: newBlankMachine(t, wire, server.o.Pace, vm.UEFI, 31, true, nil)}
 	m.o.TPM = true
 	power(t, m.VM)
 	m.sees(t, `This machine is approved`, `the data partition is encrypted`, byTPM, `node till-31 Ready`)

@@ -64,8 +64,7 @@ func startBlankMachine(t *testing.T, server *VM) *VM {
 	t.Helper()
 	does(t, server, "cairnctl machines approve --serial PF25 --hostname till-1 --config -",
 		"cairn: {taints: ['spare=true:NoSchedule'], network: {interfaces: {eth0: {addresses: [10.89.0.25/24], gateway: 10.89.0.11}}}}")
-	m := newBlankMachine(t, server.o.Wire, vm.BIOS, 25, true, nil)
-	m.o.Pace = server.o.Pace // a server refuses a machine whose clock differs
+	m := newBlankMachine(t, server.o.Wire, server.o.Pace, vm.BIOS, 25, true, nil)
 	power(t, m)
 	return m
 }
