@@ -96,7 +96,7 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 	}
 	timeout := "-timeout=80m"
 	if o.Long {
-		timeout = "-timeout=8h"
+		timeout = "-timeout=24h" // without KVM, the lane vm takes about ten hours on two cores
 	}
 	if lane == "unit" {
 		return unitCommands(ctx, o, timeout)
