@@ -74,7 +74,7 @@ func serve(t *testing.T, h http.Handler) (here, guests string) {
 // TestBoardBoot is in every run. It boots a machine that joins no cluster, runs a container on it, and presses its power button.
 func TestBoardBoot(t *testing.T) {
 	built := quickARMImage(t)
-	pace, err := vm.NewPace(t.Context(), 3, built.Target)
+	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
 	must(t, err)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
@@ -93,7 +93,7 @@ func TestBoardServer(t *testing.T) {
 	tag, err := name.NewTag(here + "/till:1")
 	must(t, err)
 	must(t, remote.Write(tag, foreign))
-	s := newShopMachine(t, 3, fmt.Sprintf("cairn: {registries: {mirrors: {shop.example: {endpoint: [%q]}}}}", guests))
+	s := newShopMachine(t, busyPace, fmt.Sprintf("cairn: {registries: {mirrors: {shop.example: {endpoint: [%q]}}}}", guests))
 	check(within(t, bootLimit), t, s.VM, built, s.o.Dir)
 
 	does(t, s, "kubectl run till --image shop.example/till:1")

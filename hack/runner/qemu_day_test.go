@@ -40,7 +40,7 @@ func TestVMDay(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t)
 	// The kubelet would admit no pod for five minutes after each shortage.
-	s := newShopMachine(t, 3, "cairn: {cluster: {kubelet_args: [eviction-pressure-transition-period=20s]}}")
+	s := newShopMachine(t, busyPace, "cairn: {cluster: {kubelet_args: [eviction-pressure-transition-period=20s]}}")
 	check(within(t, bootLimit), t, s, builtImage(t), s.o.Dir)
 	for _, shift := range [][]string{{"memory", "threads"}, {"files", "disk"}} {
 		for _, name := range shift {

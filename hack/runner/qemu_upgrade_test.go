@@ -34,6 +34,9 @@ import (
 // real one.
 const upgradePace = 5
 
+// busyPace is by how much the clock of a busy emulated machine is slowed, so that its control plane meets its deadlines.
+const busyPace = 3
+
 // trialLimit bounds a trial in emulation: a boot to Ready, and the settling.
 const trialLimit = 20 * time.Minute
 
