@@ -98,6 +98,8 @@ func TestBoardServer(t *testing.T) {
 
 	does(t, s, "kubectl run till --image shop.example/till:1")
 	t.Log(shows(t, s, "kubectl events --for pod/till", `WrongArchitecture .* shop.example/till:1 is for linux/amd64, and node vm-1 is `+built.Target.Platform))
+	shows(t, s, "cairnctl status", `^Unhealthy: Pod default/till: .* with exit code 255`)
+	does(t, s, "kubectl delete pod till")
 	shows(t, s, "kubectl get --raw /api/v1/nodes/vm-1/proxy/metrics | grep ^cairn", `cairn_disk_written_bytes_total{process="store"} [1-9]`)
 	t.Log(shows(t, s, "cairnctl status", `(?s)^Healthy.*Written +[\d.]+ MB since the start: [^\n]*store`))
 	t.Run("ten plugs", func(plugs *testing.T) { testTenPlugs(t.Context(), plugs, s) })
