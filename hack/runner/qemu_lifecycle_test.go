@@ -64,9 +64,7 @@ func startBlankMachine(t *testing.T, server *VM) *VM {
 	t.Helper()
 	does(t, server, "cairnctl machines approve --serial PF25 --hostname till-1 --config -",
 		"cairn: {taints: ['spare=true:NoSchedule'], network: {interfaces: {eth0: {addresses: [10.89.0.25/24], gateway: 10.89.0.11}}}}")
-	m := newBlankMachine(t, server.o.Wire, server.o.Pace, vm.BIOS, 25, true, nil)
-	power(t, m)
-	return m
+	return blankMachine(t, server, vm.BIOS, 25, true, nil)
 }
 
 // operator runs command lines on the build machine, with the kubectl and the kubeconfig that Access has left for a machine.
