@@ -164,33 +164,44 @@ func testKilled(t *testing.T, rng *rand.Rand, cuts int) {
 	t.Logf("%d power cuts in %.0f s; the slots that started: %s; at last %s", slots.Len(), time.Since(begin).Seconds(), slots.String(), st.Last.Describe())
 }
 
-// untilCut starts the machine, has it upgrade, and pulls the plug some time after it runs. It returns the slot, and what the
-// machine was doing.
+// untilCut starts the machine, has it upgrade, and pulls the plug. It returns the slot that started, and what the machine
+// last said that it was doing. wait counts from the end of the upgrade's check, which leaves the slots as they are, and which may take
+// an emulated machine minutes.
 func (s shop) untilCut(t *testing.T, wait time.Duration) (started, doing string) {
 	t.Helper()
 	power(t, s.VM)
 	line, _, err := s.Console().Wait(within(t, bootLimit), runs, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	var last upgradeStatus
+	must(t, pollSlowly(within(t, trialLimit), "an upgrade is past its check", func(ctx context.Context) error {
+		if last, err = s.keepUpgrading(ctx); err != nil {
+			return err
+		}
+		pastCheck := last.Progress != nil && last.Progress.Step != history.StepCheck
+		return unless(pastCheck || last.Trial != "", "%q, %q", last.Doing, last.Problem)
+	}))
 	ctx, cancel := context.WithTimeout(t.Context(), wait)
 	defer cancel()
-	u := &upgrader{VM: s.VM}
-	for ctx.Err() == nil {
-		if st, err := u.ask(ctx); err == nil {
-			if doing = st.Doing; st.Progress != nil {
-				doing += ", " + st.Progress.String()
-			}
-			if doing == "" && st.Trial == "" {
-				_, _ = u.Run(ctx, "cairnctl upgrade quarantine --clear "+nextVersion+"; cairnctl upgrade >/dev/null 2>&1 &") // the cut may come first
-			}
+	_ = retry.Poll(ctx, time.Second, func(ctx context.Context) bool { // it ends with ctx
+		if st, err := s.keepUpgrading(ctx); err == nil {
+			last = st
 		}
-		_ = retry.Pause(ctx, time.Second)
-	}
-	if err := s.Kill(); err != nil {
-		t.Fatal(err)
+		return false
+	})
+	must(t, s.Kill())
+	if doing = last.Doing; last.Progress != nil {
+		doing += ", " + last.Progress.String()
 	}
 	return runs.FindStringSubmatch(line.Text)[2], doing
+}
+
+// keepUpgrading returns the machine's status, and starts an upgrade if none is under way.
+func (s shop) keepUpgrading(ctx context.Context) (upgradeStatus, error) {
+	st, err := askUpgrades(ctx, s.VM)
+	if err == nil && st.Doing == "" && st.Trial == "" {
+		_, err = s.Run(ctx, "cairnctl upgrade quarantine --clear "+nextVersion+"; cairnctl upgrade >/dev/null 2>&1 &")
+	}
+	return st, err
 }
 
 // TestSweepShortPower cuts the power of a machine every 20 s, 30 times from its first start on. Its slot is confirmed and must
