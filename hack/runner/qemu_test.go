@@ -60,9 +60,11 @@ func TestVMFirmware(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "images", "pkg/build")
 	built := builtImage(t)
+	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
+	must(t, err)
 	for _, firmware := range vm.Firmwares(built.Target) {
 		t.Run(string(firmware), func(t *testing.T) {
-			m := newTestVM(t, built, VMOptions{Firmware: firmware})
+			m := newTestVM(t, built, VMOptions{Firmware: firmware, Pace: pace})
 			power(t, m)
 			check(within(t, bootLimit), t, m, built, m.o.Dir)
 			if firmware == vm.UEFI && built.Target == target.AMD64 { // only QEMU's PC has a keyboard
