@@ -70,10 +70,10 @@ toolchain() {
 	dir=${CAIRN_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/cairn}/$want
 	if [ ! -x "$dir/bin/go" ]; then
 		say "deps: fetch $want"
-		mod=$(cd "$(mktemp -d)" && GOFLAGS=-mod=mod GOTOOLCHAIN=local go mod download -json \
-			"golang.org/toolchain@v0.0.1-$want.linux-$(dpkg --print-architecture)" | sed -n 's/^\t"Dir": "\(.*\)",$/\1/p')
-		[ -d "$mod" ] || fail "$want could not be fetched through the module proxy ($(go env GOPROXY))"
-		mkdir -p "${dir%/*}" && rm -rf "$dir.new" && cp -R "$mod" "$dir.new" && chmod -R u+w "$dir.new"
+		mod=golang.org/toolchain@v0.0.1-$want.linux-$(dpkg --print-architecture)
+		(cd "$(mktemp -d)" && GOFLAGS=-mod=mod GOTOOLCHAIN=local go mod download "$mod") ||
+			fail "$want could not be fetched through the module proxy ($(go env GOPROXY)); check the network, or set GOPROXY"
+		mkdir -p "${dir%/*}" && rm -rf "$dir.new" && cp -R "$(go env GOMODCACHE)/$mod" "$dir.new" && chmod -R u+w "$dir.new"
 		chmod -R a+x "$dir.new/bin" "$dir.new/pkg/tool"
 		find "$dir.new" -name _go.mod -execdir mv {} go.mod ';'
 		mv "$dir.new" "$dir"
