@@ -84,7 +84,7 @@ toolchain() {
 # program compiles a program of the source tree and becomes it.
 program() {
 	deps
-	export GOFLAGS="-buildvcs=false -trimpath" CGO_ENABLED=0
+	export GOFLAGS="-buildvcs=false -trimpath -gcflags=all=-dwarf=false" CGO_ENABLED=0
 	say "compile $1" # without gRPC's trace, which makes it half as large again; GOGC saves a sixth of the time
 	GOGC=400 GOMEMLIMIT=2GiB go build -tags grpcnotrace -o "out/${1##*/}" "$1"
 	exec "out/${1##*/}" "${@:2}"

@@ -27,6 +27,10 @@ import (
 // that packages are compiled once. With cairnimage, cairnctl leaves out client-go.
 const Tags = "cairnimage providerless dockerless netgo osusergo urfave_cli_no_docs grpcnotrace no_openssl nosqlite3 libsqlite3"
 
+// GoFlags is the GOFLAGS of every program of a node. build.sh sets the same for the tests, so that packages are compiled once.
+// Making debugging information, which the linker would drop, takes a tenth of the compiler's time.
+const GoFlags = "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"
+
 // Options say what to build and with what.
 type Options struct {
 	Repo    string        // root of the source tree; empty means the working directory
@@ -166,8 +170,7 @@ func (b build) run(ctx context.Context, name string, programs []program, s *Set)
 	if err := os.MkdirAll(b.dir, 0o755); err != nil {
 		return err
 	}
-	args := []string{"build", "-trimpath", "-buildvcs=false", "-tags", b.tags,
-		"-ldflags", strings.Join(b.ldflags, " "), "-o", b.dir + "/"}
+	args := []string{"build", "-tags", b.tags, "-ldflags", strings.Join(b.ldflags, " "), "-o", b.dir + "/"}
 	args = append(args, b.flags...)
 	for _, p := range programs {
 		args = append(args, p.pkg)
@@ -194,7 +197,7 @@ func goCommand(ctx context.Context, repo string, env []string, args ...string) e
 func goOutput(ctx context.Context, repo string, env []string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = repo
-	cmd.Env = slices.Concat(quickCompiler, os.Environ(), []string{"GOFLAGS=", "GOOS=linux"}, env)
+	cmd.Env = slices.Concat(quickCompiler, os.Environ(), []string{"GOFLAGS=" + GoFlags, "GOOS=linux"}, env)
 	out, err := child.Output(cmd)
 	return out, cmp.Or(ctx.Err(), err)
 }

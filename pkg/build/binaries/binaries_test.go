@@ -91,7 +91,7 @@ func TestCNIPlugins(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "cairn-cni")
-	args := slices.Concat([]string{"build", "-trimpath", "-buildvcs=false", "-tags", Tags, "-o", file}, from.flags, []string{"./pkg/cmd/cairn-cni"})
+	args := slices.Concat([]string{"build", "-tags", Tags, "-o", file}, from.flags, []string{"./pkg/cmd/cairn-cni"})
 	if err := goCommand(t.Context(), o.Repo, []string{"CGO_ENABLED=0"}, args...); err != nil {
 		t.Fatal(err)
 	}
@@ -178,5 +178,16 @@ func TestRuncTwice(t *testing.T) {
 	out, err := exec.Command(path, "--version").CombinedOutput()
 	if err != nil || !bytes.Contains(out, []byte("libseccomp: 2.6")) {
 		t.Errorf("runc --version: %v; want libseccomp 2.6, the sysroot's\n%s", err, out)
+	}
+}
+
+// With other flags than the image's, the tests would compile all of Kubernetes a second time.
+func TestBuildScriptHasTheSameFlags(t *testing.T) {
+	script, err := os.ReadFile("../../../build.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := `export GOFLAGS="` + GoFlags + `"`; !strings.Contains(string(script), want) {
+		t.Errorf("build.sh lacks %s", want)
 	}
 }

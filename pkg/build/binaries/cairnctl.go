@@ -21,6 +21,6 @@ func Cairnctl(ctx context.Context, o Options, platform, out string) (err error) 
 	}
 	system, arch, _ := strings.Cut(platform, "/")
 	env := []string{"GOOS=" + system, "GOARCH=" + arch, "GOAMD64=v1", "GOARM64=v8.0", "CGO_ENABLED=0"}
-	return goCommand(ctx, o.Repo, env, "build", "-trimpath", "-buildvcs=false", "-tags", strings.Replace(Tags, "cairnimage ", "", 1),
+	return goCommand(ctx, o.Repo, env, "build", "-tags", strings.Replace(Tags, "cairnimage ", "", 1),
 		"-ldflags", strings.Join(linkerFlags(o.Version, versions), " "), "-o", out, "./pkg/cmd/cairnctl")
 }
