@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"os"
 	"path/filepath"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 func testCommand() *cobra.Command {
@@ -63,13 +65,14 @@ func testCommand() *cobra.Command {
 			if o.Images, err = filepath.Abs(filepath.Dir(b.Dir())); err != nil {
 				return err
 			}
-			for _, t := range lane.Targets(o.Lanes) {
-				if b, err = image.New(ctx, image.Options{Target: t}); err != nil {
+			o.Build = func(ctx context.Context, t target.Target) error {
+				// A run without a lane only boots arm64. The lane arm64 tests the image as it is released.
+				b, err := image.New(ctx, image.Options{Target: t, Quick: len(args) == 0 && t == target.ARM64})
+				if err != nil {
 					return err
 				}
-				if _, err := b.Image(ctx, false); err != nil {
-					return err
-				}
+				_, err = b.Image(ctx, false)
+				return err
 			}
 			return lane.Run(ctx, o)
 		},

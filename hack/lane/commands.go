@@ -119,13 +119,15 @@ func unitCommands(ctx context.Context, o Options, timeout string) ([]command, er
 	lint := func(name string, env []string, args ...string) command {
 		return command{name: name, argv: append([]string{linter, "-tags", strings.ReplaceAll(o.Tags, " ", ",")}, args...), env: env}
 	}
+	// Of a platform that nothing else compiles for, the linter needs only the types.
+	typesOnly := append([]string{"GOFLAGS=" + os.Getenv("GOFLAGS") + " '-gcflags=all=-N -l -dwarf=false'"}, noCgo...)
 	return []command{
 		{name: "compile lint", argv: []string{"go", "build", "-tags", o.Tags, "-o", linter, "./hack/lint"}, env: noCgo},
 		lint("lint", noCgo, pure...),
 		lint("lint store", o.StoreEnv, storePackages...),
 		// These two find the files that the build machine's own platform leaves out.
-		lint("lint for 32 bits", append(target.ARMv7.GoEnv(), noCgo...), "-tests=false", "./init/...", "./pkg/cmd/cairnctl", "./pkg/machine/clock"),
-		lint("lint for workstations", append([]string{"GOOS=darwin"}, noCgo...), "-tests=false", "-checks=inherit,-U1000", "./pkg/cmd/cairnctl"),
+		lint("lint for 32 bits", append(target.ARMv7.GoEnv(), typesOnly...), "-tests=false", "./init/...", "./pkg/cmd/cairnctl", "./pkg/machine/clock"),
+		lint("lint for workstations", append([]string{"GOOS=darwin"}, typesOnly...), "-tests=false", "-checks=inherit,-U1000", "./pkg/cmd/cairnctl"),
 		goTest("unit", o, noCgo, "-p=2", timeout, without(pure, raced)),
 		goTest("race", o, raceEnv, "-p=2", timeout, slices.Concat(raceFlags, raced)),
 		goTest("race store", o, slices.Concat(o.StoreEnv, raceEnv), "-p=2", timeout, slices.Concat(raceFlags, racedStore)),

@@ -21,6 +21,8 @@ import (
 	"strings"
 	"testing"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/progress"
 	"github.com/cairn-os/cairn/pkg/build/target"
@@ -87,9 +89,11 @@ type Options struct {
 	Lanes  []string // of Names and Apart
 	Long   bool     // include the tests that call Long
 	Run    string   // the -run pattern of go test
-	Images string   // directory with the outputs of each of the lanes' Targets
+	Images string   // directory with the outputs of each target
 	Output io.Writer
 	Tags   string // build tags of the programs under test
+	// Build builds the image of a target into Images.
+	Build func(context.Context, target.Target) error
 	// StoreEnv is the environment that links the store's tests against dqlite.
 	StoreEnv []string
 	// Programs are the main packages of an image's programs.
@@ -98,16 +102,8 @@ type Options struct {
 	env []string // of all tests
 }
 
-// Targets returns the targets whose images the lanes need.
-func Targets(lanes []string) []target.Target {
-	return slices.DeleteFunc(slices.Clone(target.All), func(t target.Target) bool {
-		return !slices.ContainsFunc(lanes, func(lane string) bool {
-			return lane == t.Name || lane == "mixed" || t == target.AMD64 && len(lanePackages[lane]) > 0
-		})
-	})
-}
-
-// Run runs the lanes and returns an error when anything failed. It goes on after a failure, so that one run shows all of them.
+// Run builds the images that the lanes need, runs the lanes, and returns an error when anything failed. It goes on after a failure,
+// so that one run shows all of them.
 func Run(ctx context.Context, o Options) error {
 	o.env = []string{changedVariable + "=" + strings.Join(changed(ctx), ",")}
 	if o.Long {
@@ -127,39 +123,40 @@ func Run(ctx context.Context, o Options) error {
 			all = append(all, c)
 		}
 	}
-	var r results
-	runAll := func(cmds []command) (failed error) {
-		for _, c := range cmds {
-			if err := run(ctx, o, c, &r); err != nil {
-				failed = errors.Join(failed, fmt.Errorf("%s: %s: %w", c.lane, c.name, err))
-			}
-		}
-		return failed
+	images, err := buildImages(ctx, o)
+	if err != nil {
+		return err
 	}
-	alone, native, emulated := split(all, o.Long)
-	failed := runAll(alone)
-	beside := make(chan error)
-	go func() { beside <- runAll(emulated) }()
-	failed = errors.Join(failed, runAll(native), <-beside)
+	var r results
+	failed := schedule(all, o.Long, func(c command) error {
+		if err := images.await(c.lane); err != nil {
+			return err
+		}
+		return run(ctx, o, c, &r)
+	})
 	r.print(o.Output)
 	return cmp.Or(failed, ctx.Err())
 }
 
-// split divides commands into those that run first and alone, and two lists that then run at the same time. Machines in
-// namespaces mostly wait, which leaves the processors to QEMU. Unit tests need the processors themselves, and so do the clusters
-// of a long run.
-func split(all []command, long bool) (alone, native, emulated []command) {
-	for _, c := range all {
-		switch {
-		case long, c.lane == "unit":
-			alone = append(alone, c)
-		case c.lane == "native":
-			native = append(native, c)
-		default:
-			emulated = append(emulated, c)
+// schedule starts the commands in their order, and returns all their errors. Unit tests need the processors for themselves, and so do
+// the clusters of a long run. Other lanes run two at a time: machines in namespaces mostly wait, which leaves room for QEMU.
+func schedule(all []command, long bool, run func(command) error) error {
+	failed := make([]error, len(all))
+	var running errgroup.Group
+	running.SetLimit(2)
+	for i, c := range all {
+		running.Go(func() error {
+			if err := run(c); err != nil {
+				failed[i] = fmt.Errorf("%s: %s: %w", c.lane, c.name, err)
+			}
+			return nil
+		})
+		if long || c.lane == "unit" {
+			_ = running.Wait() // errors are in failed
 		}
 	}
-	return alone, native, emulated
+	_ = running.Wait()
+	return errors.Join(failed...)
 }
 
 func run(ctx context.Context, o Options, c command, r *results) (err error) {

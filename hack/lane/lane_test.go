@@ -1,0 +1,45 @@
+package lane
+
+import (
+	"errors"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestSchedule(t *testing.T) {
+	all := []command{{lane: "unit", name: "lint"}, {lane: "unit", name: "race"}, {lane: "native", name: "native"}, {lane: "vm", name: "vm"}, {lane: "arm64", name: "arm64"}}
+	for _, tc := range []struct {
+		name       string
+		long       bool
+		native, vm int            // minutes; the others take one
+		want       map[string]int // minute of each start
+	}{
+		{"without KVM", false, 20, 30, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 2, "arm64": 22}},
+		{"with KVM", false, 20, 5, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 2, "arm64": 7}},
+		{"long", true, 20, 30, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 22, "arm64": 52}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var mu sync.Mutex
+				begin, started := time.Now(), map[string]int{}
+				err := schedule(all, tc.long, func(c command) error {
+					mu.Lock()
+					started[c.name] = int(time.Since(begin).Minutes())
+					mu.Unlock()
+					time.Sleep(time.Duration(max(1, map[string]int{"native": tc.native, "vm": tc.vm}[c.name])) * time.Minute)
+					return errors.New("failed")
+				})
+				if !maps.Equal(started, tc.want) {
+					t.Errorf("started in the minutes %v; want %v", started, tc.want)
+				}
+				if err == nil || strings.Count(err.Error(), "failed") != len(all) {
+					t.Errorf("error %v; want that of each command", err)
+				}
+			})
+		})
+	}
+}
