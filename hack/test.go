@@ -36,7 +36,8 @@ func testCommand() *cobra.Command {
 			"          root, an hour. Results go to out/conformance/. --run TestConformance/kubernetes or TestConformance/policies\n" +
 			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests\n" +
 			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi; two hours.\n" +
-			"          A run without a lane boots arm64 once, and tests more of it when images, kernel-config or pkg/build changed\n" +
+			"          A run without a lane boots arm64 once, and tests more of it when images, kernel-config or pkg/build changed.\n" +
+			"          The first run on a slow machine skips it\n" +
 			"  mixed   a cluster of all three architectures forms and upgrades\n" +
 			"  govulncheck  known vulnerabilities in the Go code of the image; needs Go's vulnerability database,\n" +
 			"          or the URL of a copy in CAIRN_VULNDB",

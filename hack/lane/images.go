@@ -2,9 +2,11 @@ package lane
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"slices"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -13,6 +15,13 @@ import (
 
 // lowestPriority is the highest nice value; see setpriority(2).
 const lowestPriority = 19
+
+// slowBuild is how long the image for amd64 may take to build, if a run of Default is to have time for arm64. With empty caches
+// such a run takes about five times as long as that build, and CI ends it after 90 minutes.
+const slowBuild = 14 * time.Minute
+
+// errNoTime says why a run leaves out arm64.
+var errNoTime = errors.New("the first build on this machine was too slow for a second image: runs with the next ./build.sh test")
 
 // targets returns the targets whose images the lanes need.
 func targets(lanes ...string) []target.Target {
@@ -29,14 +38,21 @@ type backgroundBuild struct {
 	err  error
 }
 
-// buildImages builds the image for amd64 if a lane needs it, and starts the build of the others.
+// buildImages builds the image for amd64 if a lane needs it, and starts the build of the others. In a run of Default those end with
+// errNoTime if the first took longer than slowBuild.
 func buildImages(ctx context.Context, o Options) (*backgroundBuild, error) {
+	begin := time.Now()
 	if slices.Contains(targets(o.Lanes...), target.AMD64) {
 		if err := o.Build(ctx, target.AMD64); err != nil {
 			return nil, err
 		}
 	}
 	b := &backgroundBuild{done: make(chan struct{})}
+	if slices.Equal(o.Lanes, Default) && time.Since(begin) > slowBuild {
+		b.err = errNoTime
+		close(b.done)
+		return b, nil
+	}
 	go func() {
 		defer close(b.done)
 		// On Linux a thread has its own nice value, and the programs that it starts inherit that. The thread ends with this goroutine.

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/target"
@@ -61,5 +63,38 @@ func TestFailedBuildFailsItsLane(t *testing.T) {
 	}
 	if err := images.await("mixed"); !errors.Is(err, broken) || !strings.Contains(err.Error(), "armv7") {
 		t.Errorf("error %v; want that of the build for armv7", err)
+	}
+}
+
+func TestSlowFirstBuildLeavesOutARM(t *testing.T) {
+	for _, tc := range []struct {
+		name  string
+		lanes []string
+		amd64 time.Duration
+		want  error
+	}{
+		{"fast machine", Default, 9 * time.Minute, nil},
+		{"slow machine", Default, 18 * time.Minute, errNoTime},
+		{"slow machine, and the lane is named", []string{"arm64"}, 18 * time.Minute, nil},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var last target.Target
+				images, err := buildImages(t.Context(), Options{Lanes: tc.lanes, Build: func(_ context.Context, of target.Target) error {
+					time.Sleep(tc.amd64)
+					last = of
+					return nil
+				}})
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := images.await("arm64"); !errors.Is(err, tc.want) || (last == target.ARM64) != (tc.want == nil) {
+					t.Errorf("error %v, after the build for %s; want %v, and a build for arm64 only without one", err, last.Name, tc.want)
+				}
+				if err := images.await("vm"); err != nil {
+					t.Errorf("vm: %v", err)
+				}
+			})
+		})
 	}
 }

@@ -129,7 +129,11 @@ func Run(ctx context.Context, o Options) error {
 	}
 	var r results
 	failed := schedule(all, o.Long, func(c command) error {
-		if err := images.await(c.lane); err != nil {
+		switch err := images.await(c.lane); {
+		case errors.Is(err, errNoTime):
+			r.skip("the lane "+c.lane, err.Error())
+			return nil
+		case err != nil:
 			return err
 		}
 		return run(ctx, o, c, &r)

@@ -69,12 +69,25 @@ func (r *results) read(in io.Reader, out io.Writer, update func(string)) error {
 	}
 }
 
-func (r *results) take(e event, pending map[string]*bytes.Buffer, out io.Writer, update func(string)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// init makes the maps, unless they exist. The caller holds r.mu.
+func (r *results) init() {
 	if r.outcome == nil {
 		r.outcome, r.reason, r.seconds = map[string]string{}, map[string]string{}, map[string]float64{}
 	}
+}
+
+// skip has the summary list something that did not run, with the reason.
+func (r *results) skip(name, reason string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.init()
+	r.outcome[name], r.reason[name] = "skip", reason
+}
+
+func (r *results) take(e event, pending map[string]*bytes.Buffer, out io.Writer, update func(string)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.init()
 	name := strings.TrimPrefix(e.Package, module) + " " + e.Test
 	switch e.Action {
 	case "run":

@@ -99,3 +99,13 @@ Previous read at 0x00c000018168 by goroutine 7:
 		t.Errorf("failReason() (-want +got):\n%s", diff)
 	}
 }
+
+func TestSummaryListsASkippedLane(t *testing.T) {
+	var r results
+	var out strings.Builder
+	r.skip("the lane arm64", "no time")
+	r.print(&out)
+	if want := "skipped the lane arm64: no time\n0 passed, 0 failed, 1 skipped\n"; out.String() != want {
+		t.Errorf("summary %q; want %q", out.String(), want)
+	}
+}
