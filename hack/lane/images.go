@@ -26,10 +26,16 @@ var errNoTime = errors.New("the first build on this machine was too slow for a s
 // targets returns the targets whose images the lanes need.
 func targets(lanes ...string) []target.Target {
 	return slices.DeleteFunc(slices.Clone(target.All), func(t target.Target) bool {
-		return !slices.ContainsFunc(lanes, func(lane string) bool {
-			return lane == t.Name || lane == "mixed" || t == target.AMD64 && len(lanePackages[lane]) > 0
-		})
+		return !slices.ContainsFunc(lanes, func(lane string) bool { return needsImage(lane, t) })
 	})
+}
+
+// needsImage reports whether the tests of a lane use the image of t.
+func needsImage(lane string, t target.Target) bool {
+	if t == target.AMD64 {
+		return len(lanePackages[lane]) > 0 // every lane that starts machines
+	}
+	return lane == t.Name || lane == "mixed"
 }
 
 // backgroundBuild is the build of the ARM images of a run. It takes the processor time that the tests of other lanes leave over.
