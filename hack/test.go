@@ -67,7 +67,7 @@ func testCommand() *cobra.Command {
 				return err
 			}
 			o.Build = func(ctx context.Context, t target.Target) error {
-				// A run without a lane only boots arm64. The lane arm64 tests the image as it is released.
+				// A run without a lane tests a sample of arm64. The lane arm64 tests the image as it is released.
 				b, err := image.New(ctx, image.Options{Target: t, Quick: len(args) == 0 && t == target.ARM64})
 				if err != nil {
 					return err
