@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/netip"
 	"os"
 	"os/exec"
@@ -291,6 +292,15 @@ func waitPods(ctx context.Context, t *testing.T, c *Cluster, name string, count 
 		t.Fatal(err)
 	}
 	return byNode
+}
+
+// waitService waits until m gets the page from each ClusterIP of a Service. A node refuses connections to a Service until a controller
+// has written the ready pods into an EndpointSlice, and kube-proxy has read that.
+func waitService(t *testing.T, m Machine, addresses ...string) {
+	t.Helper()
+	for _, address := range addresses {
+		shows(t, m, "wget -qO- -T 5 http://"+net.JoinHostPort(address, "80")+"/", HelloText)
+	}
 }
 
 // kubectl runs the built kubectl against a server.

@@ -83,6 +83,7 @@ func testPodNetwork(t *testing.T, f *fleet, c *Cluster) {
 			t.Errorf("node shop-2 gets from the pod on %s: %q", node, out)
 		}
 	}
+	waitService(t, f.machine("till-1"), service.Spec.ClusterIP)
 	for range 5 {
 		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+fmt.Sprintf(fetch, service.Spec.ClusterIP)); !strings.Contains(out, HelloText) {
 			t.Errorf("the pod on till-1 gets from the Service: %q", out)

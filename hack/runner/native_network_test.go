@@ -107,6 +107,9 @@ func testNetwork(t *testing.T, n podNetwork) {
 	if len(services) != families {
 		t.Errorf("the Service has the addresses %v; want %d", services, families)
 	}
+	for node := range pods {
+		waitService(t, f.machine(node), services...)
+	}
 	asked := askAround(ctx, t, f, pods, services)
 	t.Logf("%s: %d questions answered, Service %v, first pod %v", n, asked, services, pods["leaf-1"].Status.PodIPs)
 	for _, ip := range pods["leaf-1"].Status.PodIPs {
