@@ -88,7 +88,7 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 		}
 		o.Run = cmp.Or(o.Run, tests)
 		env := append([]string{Variable + "=vm", imagesVariable + "=" + filepath.Join(o.Images, t.Name)}, noCgo...)
-		return []command{goTest(lane, o, env, "-p=1", "-timeout=8h", lanePackages[lane])}, nil
+		return []command{yielding(goTest(lane, o, env, "-p=1", "-timeout=8h", lanePackages[lane]))}, nil
 	}
 	if tests, ok := map[string]string{"sweep": "^TestSweep", "conformance": "^TestConformance", "mixed": "^TestMixed"}[lane]; ok {
 		o.Run = cmp.Or(o.Run, tests) // its package holds the tests of other lanes too
@@ -101,7 +101,21 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 	if lane == "unit" {
 		return unitCommands(ctx, o, timeout)
 	}
-	return []command{goTest(lane, o, noCgo, "-p=1", timeout, lanePackages[lane])}, nil
+	c := goTest(lane, o, noCgo, "-p=1", timeout, lanePackages[lane])
+	if lane == "vm" {
+		c = yielding(c)
+	}
+	return []command{c}, nil
+}
+
+// yielding lowers the priority of a command that starts QEMU, because the lane native runs beside it.
+//
+// All machines in namespaces share one cgroup. In a container, or in a session without an autogroup (sched(7)), that cgroup gets as
+// much processor time as one thread of QEMU. Two emulated machines would leave a fifth to a whole cluster, whose servers then lose
+// their leases. At this nice value a thread weighs a third, and the cluster gets about half.
+func yielding(c command) command {
+	c.argv = append([]string{"nice", "-n", "5"}, c.argv...)
+	return c
 }
 
 // unitCommands check and test each package once. Without cgo most of the store would compile to nothing, and look as if it had passed.
