@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
@@ -20,6 +21,7 @@ type command struct {
 	lane, name string
 	argv, env  []string
 	test       bool // its output is that of go test -json
+	background bool // it has no deadline to meet, and takes the processor time that the others leave over
 	// judge, if it is set, decides by the standard output of a program that succeeded whether the command has passed.
 	judge func(output string, report io.Writer) error
 }
@@ -113,8 +115,17 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 // All machines in namespaces share one cgroup. In a container, or in a session without an autogroup (sched(7)), that cgroup gets as
 // much processor time as one thread of QEMU. Two emulated machines would leave a fifth to a whole cluster, whose servers then lose
 // their leases. At this nice value a thread weighs a third, and the cluster gets about half.
-func yielding(c command) command {
-	c.argv = append([]string{"nice", "-n", "5"}, c.argv...)
+func yielding(c command) command { return withNice(5, c) }
+
+// inBackground makes a command run beside the others, at the lowest priority.
+func inBackground(c command) command {
+	c.background = true
+	return withNice(lowestPriority, c)
+}
+
+// withNice adds to the nice value of a command; see nice(1).
+func withNice(value int, c command) command {
+	c.argv = append([]string{"nice", "-n", strconv.Itoa(value)}, c.argv...)
 	return c
 }
 
@@ -131,12 +142,13 @@ func unitCommands(ctx context.Context, o Options, timeout string) ([]command, er
 	store := without(all, pure)
 	linter := filepath.Join(o.Images, "lint")
 	lint := func(name string, env []string, args ...string) command {
-		return command{name: name, argv: append([]string{linter, "-tags", strings.ReplaceAll(o.Tags, " ", ",")}, args...), env: env}
+		argv := append([]string{linter, "-tags", strings.ReplaceAll(o.Tags, " ", ",")}, args...)
+		return inBackground(command{name: name, argv: argv, env: env})
 	}
 	// Of a platform that nothing else compiles for, the linter needs only the types.
 	typesOnly := append([]string{"GOFLAGS=" + os.Getenv("GOFLAGS") + " '-gcflags=all=-N -l -dwarf=false'"}, noCgo...)
 	return []command{
-		{name: "compile lint", argv: []string{"go", "build", "-tags", o.Tags, "-o", linter, "./hack/lint"}, env: noCgo},
+		inBackground(command{name: "compile lint", argv: []string{"go", "build", "-tags", o.Tags, "-o", linter, "./hack/lint"}, env: noCgo}),
 		lint("lint", noCgo, pure...),
 		lint("lint store", o.StoreEnv, storePackages...),
 		// These two find the files that the build machine's own platform leaves out.

@@ -19,6 +19,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"golang.org/x/sync/errgroup"
@@ -144,15 +145,30 @@ func Run(ctx context.Context, o Options) error {
 
 // schedule starts the commands in their order, and returns all their errors. Unit tests need the processors for themselves, and so do
 // the clusters of a long run. Other lanes run two at a time: machines in namespaces mostly wait, which leaves room for QEMU.
+// Background commands run beside all of those, one after the other.
 func schedule(all []command, long bool, run func(command) error) error {
 	failed := make([]error, len(all))
+	runOne := func(i int) {
+		if err := run(all[i]); err != nil {
+			failed[i] = fmt.Errorf("%s: %s: %w", all[i].lane, all[i].name, err)
+		}
+	}
+	var background sync.WaitGroup
+	background.Go(func() {
+		for i, c := range all {
+			if c.background {
+				runOne(i)
+			}
+		}
+	})
 	var running errgroup.Group
 	running.SetLimit(2)
 	for i, c := range all {
+		if c.background {
+			continue
+		}
 		running.Go(func() error {
-			if err := run(c); err != nil {
-				failed[i] = fmt.Errorf("%s: %s: %w", c.lane, c.name, err)
-			}
+			runOne(i)
 			return nil
 		})
 		if long || c.lane == "unit" {
@@ -160,6 +176,7 @@ func schedule(all []command, long bool, run func(command) error) error {
 		}
 	}
 	_ = running.Wait()
+	background.Wait()
 	return errors.Join(failed...)
 }
 

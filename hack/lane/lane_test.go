@@ -11,16 +11,20 @@ import (
 )
 
 func TestSchedule(t *testing.T) {
-	all := []command{{lane: "unit", name: "lint"}, {lane: "unit", name: "race"}, {lane: "native", name: "native"}, {lane: "vm", name: "vm"}, {lane: "arm64", name: "arm64"}}
+	all := []command{
+		{lane: "unit", name: "compile", background: true}, {lane: "unit", name: "lint", background: true},
+		{lane: "unit", name: "unit"}, {lane: "unit", name: "race"},
+		{lane: "native", name: "native"}, {lane: "vm", name: "vm"}, {lane: "arm64", name: "arm64"},
+	}
 	for _, tc := range []struct {
 		name       string
 		long       bool
-		native, vm int            // minutes; the others take one
+		native, vm int            // minutes; compile takes 40, the others one
 		want       map[string]int // minute of each start
 	}{
-		{"without KVM", false, 20, 30, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 2, "arm64": 22}},
-		{"with KVM", false, 20, 5, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 2, "arm64": 7}},
-		{"long", true, 20, 30, map[string]int{"lint": 0, "race": 1, "native": 2, "vm": 22, "arm64": 52}},
+		{"without KVM", false, 20, 30, map[string]int{"compile": 0, "lint": 40, "unit": 0, "race": 1, "native": 2, "vm": 2, "arm64": 22}},
+		{"with KVM", false, 20, 5, map[string]int{"compile": 0, "lint": 40, "unit": 0, "race": 1, "native": 2, "vm": 2, "arm64": 7}},
+		{"long", true, 20, 30, map[string]int{"compile": 0, "lint": 40, "unit": 0, "race": 1, "native": 2, "vm": 22, "arm64": 52}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -30,7 +34,8 @@ func TestSchedule(t *testing.T) {
 					mu.Lock()
 					started[c.name] = int(time.Since(begin).Minutes())
 					mu.Unlock()
-					time.Sleep(time.Duration(max(1, map[string]int{"native": tc.native, "vm": tc.vm}[c.name])) * time.Minute)
+					minutes := map[string]int{"compile": 40, "native": tc.native, "vm": tc.vm}[c.name]
+					time.Sleep(time.Duration(max(1, minutes)) * time.Minute)
 					return errors.New("failed")
 				})
 				if !maps.Equal(started, tc.want) {
