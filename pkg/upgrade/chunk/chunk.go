@@ -47,9 +47,6 @@ func ParseID(s string) (ID, error) {
 // String is the ID in hexadecimal digits.
 func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
-// ZeroID is the ID of size zero bytes.
-func ZeroID(size int) ID { return Sum(make([]byte, size)) }
-
 // folder is where a chunk's files are, relative to the release directory.
 func (id ID) folder() string { return "chunks/" + hex.EncodeToString(id[:2]) + "/" }
 

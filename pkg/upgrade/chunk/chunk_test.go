@@ -188,6 +188,21 @@ func TestZeros(t *testing.T) {
 	}
 }
 
+// zeroID is the ID of size zero bytes.
+func zeroID(size int) ID { return Sum(make([]byte, size)) }
+
+func TestZerosOfAnySizeInAnyOrder(t *testing.T) {
+	var x Index
+	var want []bool
+	for _, size := range []int{MaxChunk, 1, 129, 128, 40000, 127, 40000} { // SHA-512 has blocks of 128 bytes
+		x.Chunks = append(x.Chunks, Ref{zeroID(size), size}, Ref{Sum(bytes.Repeat([]byte{1}, size)), size}, Ref{zeroID(size + 1), size})
+		want = append(want, true, false, false)
+	}
+	if diff := cmp.Diff(want, x.Zeros()); diff != "" {
+		t.Errorf("Zeros() (-want +got):\n%s", diff)
+	}
+}
+
 func TestDecodeIndexRefuses(t *testing.T) {
 	good, err := vectorIndex(t).Encode()
 	if err != nil {
@@ -272,12 +287,12 @@ func TestDecompressBounds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []Ref{{ZeroID(MaxChunk), MaxChunk - 1}, {ZeroID(10), 10}, {ID{}, MaxChunk}, {ID{}, MaxChunk + 1}} {
+	for _, want := range []Ref{{zeroID(MaxChunk), MaxChunk - 1}, {zeroID(10), 10}, {ID{}, MaxChunk}, {ID{}, MaxChunk + 1}} {
 		if _, err := c.Decompress(bomb, want); !errors.Is(err, ErrMismatch) {
 			t.Errorf("%d bytes: %v; want ErrMismatch", want.Size, err)
 		}
 	}
-	if _, err := c.Decompress(bomb, Ref{ZeroID(MaxChunk), MaxChunk}); err != nil {
+	if _, err := c.Decompress(bomb, Ref{zeroID(MaxChunk), MaxChunk}); err != nil {
 		t.Error(err)
 	}
 	enc, err := newEncoder()
@@ -285,7 +300,7 @@ func TestDecompressBounds(t *testing.T) {
 		t.Fatal(err)
 	}
 	large := enc.EncodeAll(make([]byte, 64<<20), nil)
-	if _, err := c.Decompress(large, Ref{ZeroID(MaxChunk), MaxChunk}); !errors.Is(err, ErrMismatch) {
+	if _, err := c.Decompress(large, Ref{zeroID(MaxChunk), MaxChunk}); !errors.Is(err, ErrMismatch) {
 		t.Errorf("frame of 64 MiB in %d bytes: %v; want ErrMismatch", len(large), err)
 	}
 	for _, n := range []int{0, MaxChunk + 1} {

@@ -1,10 +1,13 @@
 package chunk
 
 import (
+	"crypto/sha512"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 )
 
 // Numbers of casync's index format (src/caformat.h), all little-endian.
@@ -63,17 +66,27 @@ func (x Index) Length() int64 {
 // Zeros tells for each chunk whether it holds nothing but zero bytes. Such a
 // chunk is neither stored nor fetched.
 func (x Index) Zeros() []bool {
-	known := map[int]ID{}
+	ids := x.zeroIDs()
 	zeros := make([]bool, len(x.Chunks))
 	for i, c := range x.Chunks {
-		id, ok := known[c.Size]
-		if !ok {
-			id = ZeroID(c.Size)
-			known[c.Size] = id
-		}
-		zeros[i] = c.ID == id
+		zeros[i] = c.ID == ids[c.Size]
 	}
 	return zeros
+}
+
+// zeroIDs returns, for each size in x, the ID of that many zero bytes. Nearly every chunk has a size of its own, so one hash
+// continues from each size to the next: hashing each anew would cost as much as hashing the whole image.
+func (x Index) zeroIDs() map[int]ID {
+	ids := map[int]ID{}
+	for _, c := range x.Chunks {
+		ids[c.Size] = ID{}
+	}
+	h, hashed := sha512.New512_256(), 0
+	for _, size := range slices.Sorted(maps.Keys(ids)) {
+		h.Write(make([]byte, size-hashed))
+		ids[size], hashed = ID(h.Sum(nil)), size
+	}
+	return ids
 }
 
 // Encode returns the file that DecodeIndex, casync and desync read.
