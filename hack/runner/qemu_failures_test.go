@@ -179,13 +179,35 @@ func (f *faulty) test(t *testing.T, one fault) {
 		}
 	}
 	f.releases.add(t, vary(t, f.built, v))
+	if one.reason == history.Panic && f.built.Target == target.ARMv7 { // Debian's kernel keeps no log of a crash there
+		if st := f.try(t, version, one.damage); st.Last.Reason != history.Interrupted {
+			t.Errorf("the first trial ended because %s; want it to look like power cuts", st.Last.Reason)
+		}
+		one.reason, one.text = history.Restarts, `reached the early stage`
+	}
+	st := f.try(t, version, one.damage)
+	last := st.Last
+	if last.Verdict != history.RolledBack || last.Reason != one.reason || !regexp.MustCompile(one.text).MatchString(last.Text) {
+		t.Errorf("kept: %s, %s, %q; want a rollback for %s that tells of %q", last.Verdict, last.Reason, last.Text, one.reason, one.text)
+	}
+	if len(st.Held) == 0 || st.Held[0].Version != version || st.Held[0].Reason != one.reason {
+		t.Errorf("in quarantine: %+v; want %s first", st.Held, version)
+	}
+	if one.passed != "" {
+		checkEvidence(t, last.Evidence, regexp.MustCompile(one.passed))
+	}
+}
+
+// try upgrades to a version, runs the command damage before the restart if there is one, and returns the status after the rollback.
+func (f *faulty) try(t *testing.T, version, damage string) upgradeStatus {
+	t.Helper()
 	f.await(t, trialLimit, "the machine can be upgraded", func(st upgradeStatus) error {
 		return unless(st.Slot == slot.A && st.Doing == "" && st.Problem == "", "it is busy: %q, %q", st.Doing, st.Problem)
 	})
 	begin := time.Now()
 	command := "cairnctl upgrade --to " + version
-	if one.damage != "" {
-		command += " --no-reboot && " + one.damage + " && cairnctl reboot"
+	if damage != "" {
+		command += " --no-reboot && " + damage + " && cairnctl reboot"
 	}
 	if out, err := f.Run(within(t, trialLimit), command); err != nil {
 		t.Fatalf("%s: %v\n%s", command, err, out)
@@ -198,15 +220,7 @@ func (f *faulty) test(t *testing.T, one fault) {
 	last := st.Last
 	t.Logf("written and armed in %.0f s, back on the old version after %.0f s and %d boots: %s: %s",
 		armed.Sub(begin).Seconds(), time.Since(armed).Seconds(), last.Boots, last.Reason, last.Text)
-	if last.Verdict != history.RolledBack || last.Reason != one.reason || !regexp.MustCompile(one.text).MatchString(last.Text) {
-		t.Errorf("kept: %s, %s, %q; want a rollback for %s that tells of %q", last.Verdict, last.Reason, last.Text, one.reason, one.text)
-	}
-	if len(st.Held) == 0 || st.Held[0].Version != version || st.Held[0].Reason != one.reason {
-		t.Errorf("in quarantine: %+v; want %s first", st.Held, version)
-	}
-	if one.passed != "" {
-		checkEvidence(t, last.Evidence, regexp.MustCompile(one.passed))
-	}
+	return st
 }
 
 // checkEvidence expects the verdict to rest on one thing only.

@@ -277,6 +277,23 @@ func (w *world) arm() {
 	}
 }
 
+// useUpTries counts all tries of the armed slot, as if the machine had restarted in each.
+func (w *world) useUpTries() {
+	w.t.Helper()
+	state, err := w.backend.Read()
+	for range slot.DefaultTries {
+		if err == nil {
+			_, state, err = state.Attempt()
+		}
+	}
+	if err == nil {
+		err = w.count(state)
+	}
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
 // ends expects the last attempt's end, nothing open, and the slots.
 func (w *world) ends(verdict history.Verdict, reason history.Reason, confirmed slot.Slot) {
 	w.t.Helper()
@@ -316,18 +333,7 @@ func TestTranscripts(t *testing.T) {
 			func(w *world) { w.ends(history.RolledBack, history.Health, slot.A) }},
 		{"a kernel that panics each time", func(w *world) {
 			w.panic = "Kernel panic - not syncing"
-			state, err := w.backend.Read()
-			for range slot.DefaultTries {
-				if err == nil {
-					_, state, err = state.Attempt()
-				}
-			}
-			if err == nil {
-				err = w.count(state)
-			}
-			if err != nil {
-				w.t.Fatal(err)
-			}
+			w.useUpTries()
 		}, 1, []string{"boot 1.0.0", "before roll back", "roll back: #3: slot a confirmed"},
 			func(w *world) { w.ends(history.RolledBack, history.Panic, slot.A) }},
 	} {

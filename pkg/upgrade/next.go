@@ -98,6 +98,7 @@ type signs struct {
 	report   *slot.Report // of the last trial boot; nil: there is none
 	panic    string       // first line of the newest kernel crash since the arming; "" without one
 	watchdog bool         // the hardware watchdog caused this start
+	again    bool         // an earlier trial of this version was interrupted
 }
 
 // afterRestart returns what to do about the attempt a, whose state is st, and how it ended if it has.
@@ -135,7 +136,8 @@ func (s signs) boots(a history.Attempt) int {
 }
 
 // end says why a trial has failed. The release's own report counts most, then what its kernel left, then the watchdog.
-// Without any of these the release never started init, or the power was cut.
+// Without any of these the release never started init, or the power was cut. A crash looks like a power cut where the
+// firmware clears the memory or the kernel keeps no log, so only one such trial of a version is forgiven.
 func (s signs) end(a history.Attempt) history.End {
 	e := history.End{Verdict: history.RolledBack, Boots: s.boots(a), Evidence: a.Evidence}
 	reported := s.report != nil && s.report.Slot == a.Slot
@@ -153,6 +155,8 @@ func (s signs) end(a history.Attempt) history.End {
 		e.Reason, e.Text = history.Silent, s.reached(last)
 	case s.slots.Trial == slot.None:
 		e.Reason, e.Text = history.Cairnd, s.report.String()
+	case s.again:
+		e.Reason, e.Text = history.Restarts, s.report.String()
 	default:
 		e.Reason, e.Text = history.Interrupted, s.report.String()
 	}

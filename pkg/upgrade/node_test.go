@@ -28,7 +28,7 @@ func TestTrialCondition(t *testing.T) {
 			Message: "version 1.1.0 was tried and did not stay: its kernel panicked: no init"}},
 		{"cleared", []history.Attempt{bad}, nil, ownnode.Condition{Type: "UpgradeFailed", Reason: "QuarantineCleared", Message: "version 1.1.0 may be tried again"}},
 		{"power cuts", []history.Attempt{attempt(history.RolledBack, history.Interrupted, "")}, nil, ownnode.Condition{Type: "UpgradeFailed", Holds: true, Reason: "Interrupted",
-			Message: "version 1.1.0 was tried and did not stay: power cuts used up its tries; no fault of its own was seen"}},
+			Message: "version 1.1.0 was tried and did not stay: power cuts, or crashes that left no log, used up its tries"}},
 	} {
 		if diff := cmp.Diff(tt.want, trialCondition(tt.all, tt.held)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -175,6 +176,13 @@ func (t *trial) signs(ctx context.Context, slots slot.State, a history.Attempt) 
 	case !errors.Is(err, slot.ErrNoReport):
 		o.Log.Warn("report of the trial not read", "error", err)
 	}
+	all, err := o.History.Attempts()
+	if err != nil {
+		o.Log.Warn("earlier attempts not read", "error", err)
+	}
+	s.again = slices.ContainsFunc(all, func(other history.Attempt) bool {
+		return other.ID != a.ID && other.To.Version == a.To.Version && other.Reason == history.Interrupted
+	})
 	return s
 }
 

@@ -27,7 +27,8 @@ const (
 	Cairnd      Reason = "cairnd"      // no health result by the deadline
 	Health      Reason = "health"      // a health check failed
 	Operator    Reason = "operator"    // somebody said so
-	Interrupted Reason = "interrupted" // power cuts used up the tries, no fault was seen
+	Interrupted Reason = "interrupted" // restarts used up the tries, no fault was seen; most likely power cuts
+	Restarts    Reason = "restarts"    // the same in a second trial of the version; most likely crashes that leave no log
 )
 
 // texts explain each reason to a person.
@@ -50,7 +51,9 @@ func (r Reason) text() (string, bool) {
 	case Operator:
 		return "an operator ended it", true
 	case Interrupted:
-		return "power cuts used up its tries; no fault of its own was seen", true
+		return "power cuts, or crashes that left no log, used up its tries", true
+	case Restarts:
+		return "unexplained restarts used up its tries in a second trial", true
 	}
 	return "", false
 }
@@ -72,8 +75,8 @@ func (r Reason) Word() string {
 	return b.String()
 }
 
-// Quarantines tells whether a version that failed for r should not be offered again. It should after power cuts: those
-// are not its fault.
+// Quarantines tells whether a version that failed for r should not be offered again. It is offered again after one
+// interrupted trial: power cuts are not its fault.
 func (r Reason) Quarantines() bool { return r != Interrupted && r != "" }
 
 // Verdict is how an attempt ended.

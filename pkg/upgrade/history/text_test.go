@@ -52,7 +52,7 @@ checks       ok node: Ready (2026-11-22 12:00, looked 40 times)
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
 		}
 	}
-	for _, r := range []Reason{Refused, Panic, Hang, Silent, Phase, Cairnd, Health, Operator, Interrupted} {
+	for _, r := range []Reason{Refused, Panic, Hang, Silent, Phase, Cairnd, Health, Operator, Interrupted, Restarts} {
 		if text, ok := r.text(); !ok || text != r.String() {
 			t.Errorf("reason %s has no text", string(r))
 		}
