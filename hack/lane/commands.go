@@ -86,7 +86,7 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 	if t, err := target.Named(lane); err == nil { // the lane vm with another image
 		tests := "^TestBoard"
 		if o.Long {
-			tests = "^Test(Board|VM(Firmware|Upgrade|BootFaults|Tang)$)"
+			tests = "^Test(Board|VM(Firmware|Upgrade|BootFaults|CrashLog|Tang)$)"
 		}
 		o.Run = cmp.Or(o.Run, tests)
 		env := append([]string{Variable + "=vm", imagesVariable + "=" + filepath.Join(o.Images, t.Name)}, noCgo...)

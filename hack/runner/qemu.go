@@ -45,6 +45,8 @@ type VMOptions struct {
 	TPM bool
 	// NoRNG leaves out the hardware generator of random numbers.
 	NoRNG bool
+	// NoKASLR loads the kernel at a fixed address. A random one now and then covers the log of the last crash.
+	NoKASLR bool
 	// Wire, unless it is nil, joins the machine with others by a second network
 	// card that has Address, such as 10.89.0.11/24.
 	Wire    *vm.Wire
@@ -106,8 +108,11 @@ func NewVM(built *image.Output, o VMOptions) (*VM, error) {
 	return m, imagefile.Seed(m.disk, map[string][]byte{"config.yaml": seed, "images/hello.tar": hello})
 }
 
-// kernelArgs returns what the machine needs because it is emulated.
+// kernelArgs returns what the machine needs because it is emulated, or because of its options.
 func (m *VM) kernelArgs() (args []string) {
+	if m.o.NoKASLR {
+		args = append(args, "nokaslr")
+	}
 	if m.target == target.ARM64 {
 		args = append(args, "kpti=0") // else QEMU drops its address translations at every system call
 	}

@@ -153,7 +153,7 @@ func newFaulty(t *testing.T, config string) *faulty {
 	t.Helper()
 	f := &faulty{built: builtImage(t), releases: newReleases(t)}
 	f.releases.add(t, f.built)
-	m := newTestVM(t, f.built, VMOptions{Config: fmt.Appendf(nil, config, f.releases.url)})
+	m := newTestVM(t, f.built, VMOptions{NoKASLR: true, Config: fmt.Appendf(nil, config, f.releases.url)})
 	power(t, m)
 	f.upgrader = &upgrader{VM: m}
 	return f

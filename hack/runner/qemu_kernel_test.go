@@ -12,6 +12,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/kernel"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // TestVMBootDisks boots from each kind of disk by each firmware. The drivers are modules of the initramfs.
@@ -96,9 +97,26 @@ func TestVMKernel(t *testing.T) {
 	if got != "sold" {
 		t.Errorf("the encrypted volume holds %q; want sold", got)
 	}
-	from := m.Console().Len()
-	does(t, m, "sync; (sleep 5; echo c > /proc/sysrq-trigger) < /dev/null > /dev/null 2>&1 &")
-	m.says(t, `the kernel crashed earlier, see .*: sysrq triggered crash`, from, bootLimit)
+}
+
+// TestVMCrashLog crashes the kernel. Its log must survive each firmware, which uses the same memory while the machine restarts.
+func TestVMCrashLog(t *testing.T) {
+	lane.Require(t, "vm")
+	lane.Long(t, "images", "kernel-config", "pkg/build/kernel", "pkg/build/drivers", "pkg/linux/module", "pkg/boot/crashlog")
+	built := builtImage(t)
+	if built.Target == target.ARMv7 {
+		t.Skip("Debian's kernel for armv7 keeps no log of a crash")
+	}
+	for _, firmware := range vm.Firmwares(built.Target) {
+		t.Run(string(firmware), func(t *testing.T) {
+			m := newTestVM(t, built, VMOptions{Firmware: firmware, NoKASLR: true, Config: []byte("cairn: {" + idleAgent + "}")})
+			power(t, m)
+			command(t, m, "true")
+			from := m.Console().Len()
+			does(t, m, "sync; (sleep 5; echo c > /proc/sysrq-trigger) < /dev/null > /dev/null 2>&1 &")
+			m.says(t, `the kernel crashed earlier, see .*: sysrq triggered crash`, from, bootLimit)
+		})
+	}
 }
 
 // TestVMSmallKernel boots a server with --kernel small, and upgrades it to Debian's kernel.

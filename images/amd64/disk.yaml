@@ -13,11 +13,13 @@ bios: true
 # reboot leaves as they are. The next kernel must find the memory in the same
 # place. It takes the highest free one, below whatever its own initramfs and
 # tables are, which differ from version to version; with so coarse an alignment
-# that difference does not move it. 12 crashes of 16 KiB and 64 KiB of console,
-# with a checksum that repairs the bits that a reset lets fall over.
+# that difference does not move it. It also lies below what UEFI, U-Boot and GRUB
+# overwrite at each start: up to 220 MiB at the top of the memory, measured in
+# QEMU. 12 crashes of 16 KiB and 64 KiB of console, with a checksum that repairs
+# the bits that a reset lets fall over.
 cmdline: >-
   panic=10
-  reserve_mem=256K:64M:oops ramoops.mem_name=oops ramoops.record_size=16384
+  reserve_mem=256K:256M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1 console=tty0 console=ttyS0,115200
 
