@@ -26,12 +26,21 @@ func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 	shows(t, s, queued, `^\d+$`)
 	shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), HelloText)
 
-	// Without CONFIG_NETFILTER_NETLINK_GLUE_CT every packet would be queued, not only the first ones.
-	before, _ := strconv.Atoi(does(t, s, queued))
-	shows(t, desk, inPod("friend", `(echo GET / HTTP/1.0; sleep 2; for i in $(seq 40); do echo "X: y"; usleep 50000; done; echo) | nc hello 80`), "200 OK")
-	after, _ := strconv.Atoi(does(t, s, queued))
-	if t.Logf("%d of some 80 packets were queued", after-before); after <= before || after > before+20 {
-		t.Error("want only the first ones")
+	// Without CONFIG_NETFILTER_NETLINK_GLUE_CT every packet would be queued, not only the first ones, and so in each measurement.
+	// The counter is the whole machine's. On an overloaded one it also counts repeated requests and failed probes.
+	const measurements, firstPackets = 5, 20
+	for i := 1; ; i++ {
+		before, _ := strconv.Atoi(does(t, s, queued))
+		shows(t, desk, inPod("friend", `(echo GET / HTTP/1.0; sleep 2; for i in $(seq 40); do echo "X: y"; usleep 50000; done; echo) | nc hello 80`), "200 OK")
+		after, _ := strconv.Atoi(does(t, s, queued))
+		t.Logf("%d of some 80 packets were queued", after-before)
+		if after > before && after <= before+firstPackets {
+			break
+		}
+		if i == measurements {
+			t.Error("want only the first ones")
+			break
+		}
 	}
 
 	does(t, desk, "kubectl apply --validate=false -f -", "# pods\n"+fmt.Sprintf(client, "stranger", s.image, "hello 80"),
