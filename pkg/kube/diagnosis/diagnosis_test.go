@@ -42,6 +42,19 @@ func ended(reason string, restarts int32) func(*corev1.Pod) {
 	}
 }
 
+// runsAgain is a container that has run for the time since, after a run of the length before.
+func runsAgain(reason string, restarts int32, before, since time.Duration) func(*corev1.Pod) {
+	return func(p *corev1.Pod) {
+		runs(p)
+		end := now.Add(-time.Hour)
+		c := &p.Status.ContainerStatuses[0]
+		c.RestartCount, c.State.Running = restarts, &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(now.Add(-since))}
+		c.LastTerminationState.Terminated = &corev1.ContainerStateTerminated{
+			Reason: reason, ExitCode: 2, StartedAt: metav1.NewTime(end.Add(-before)), FinishedAt: metav1.NewTime(end),
+		}
+	}
+}
+
 func runs(p *corev1.Pod) {
 	p.Status.Phase, p.Status.Conditions[1].Status = corev1.PodRunning, corev1.ConditionTrue
 }
@@ -71,6 +84,11 @@ func TestPod(t *testing.T) {
 			ended("Error", 3)(p)
 			p.Status.ContainerStatuses[0].State.Terminated.Message = "password=tulip"
 		}, "", "ends again and again, with exit code"},
+		{"runs between crashes", 0, runsAgain("Error", 3, time.Second, time.Second), "", "ends again and again, with exit code 2"},
+		{"has recovered", 0, runsAgain("Error", 3, time.Second, time.Minute), "", ""},
+		{"restarted once", 0, runsAgain("Error", 1, time.Second, time.Second), "", ""},
+		{"restarted after days", 0, runsAgain("Error", 3, 72*time.Hour, time.Second), "", ""},
+		{"restarted after a power cut", 0, runsAgain("Unknown", 3, time.Second, time.Second), "", ""},
 		{"ended once", 0, ended("Error", 0), "", ""},
 		{"after a power cut", 0, ended("Unknown", 3), "", ""},
 		{"waits for its claim", time.Second, unschedulable, "", ""},

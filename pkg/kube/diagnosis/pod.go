@@ -19,6 +19,8 @@ const (
 	settleTime = 30 * time.Second
 	// startTime is how long a pod may take to start while nothing complains.
 	startTime = 5 * time.Minute
+	// shortRun is how long a container that keeps failing must run to count as recovered.
+	shortRun = 30 * time.Second
 	// imageDir is where a node takes images from files; see package airgap.
 	imageDir = "/var/lib/cairn/images"
 )
@@ -64,7 +66,7 @@ func Pod(pod *corev1.Pod, warning string, now time.Time) (status.Finding, bool) 
 	}
 	text, advice := whyNotCreated(pod, warning, now)
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		if why, remedy := whyNotRunning(pod, c); why != "" {
+		if why, remedy := whyNotRunning(pod, c, now); why != "" {
 			text, advice = why, remedy
 			break
 		}
@@ -119,14 +121,15 @@ func condition(pod *corev1.Pod, kind corev1.PodConditionType) corev1.PodConditio
 	return corev1.PodCondition{}
 }
 
-// whyNotRunning returns "" for a container that runs, or that the kubelet has not tried yet. The reasons are the kubelet's.
-func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus) (text, advice string) {
+// whyNotRunning returns "" for a container that keeps running, or that the kubelet has not tried yet. The reasons are the kubelet's.
+func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus, now time.Time) (text, advice string) {
 	logs := fmt.Sprintf("See `kubectl -n %s logs %s -c %s`.", pod.Namespace, pod.Name, c.Name)
-	// Between two pauses a container that keeps failing is terminated for a moment. "Unknown" is what a reboot leaves.
-	last := c.State.Terminated
-	failed := last != nil && last.ExitCode != 0 && last.Reason != "Unknown"
-	if failed && c.RestartCount > 0 {
-		return crashes(c.Name, last), logs
+	// Between two pauses a container that keeps failing runs for a moment, and is terminated for another.
+	if runsBetweenCrashes(c, now) {
+		return crashes(c.Name, c.LastTerminationState.Terminated), logs
+	}
+	if hasFailed(c.State.Terminated) && c.RestartCount > 0 {
+		return crashes(c.Name, c.State.Terminated), logs
 	}
 	if isStartError(c) {
 		return fmt.Sprintf("the container %s cannot start: %.300s", c.Name, c.State.Terminated.Message), ""
@@ -144,6 +147,20 @@ func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus) (text, advice stri
 		return missingImage(pod, c)
 	}
 	return fmt.Sprintf("the container %s cannot start: %s", c.Name, cmp.Or(waiting.Message, waiting.Reason)), ""
+}
+
+// hasFailed reports whether a container's run ended with an error of its own. The reason "Unknown" is what a reboot leaves.
+func hasFailed(run *corev1.ContainerStateTerminated) bool {
+	return run != nil && run.ExitCode != 0 && run.Reason != "Unknown"
+}
+
+// runsBetweenCrashes reports whether a container has just been restarted, not for the first time, after a short run that failed.
+func runsBetweenCrashes(c corev1.ContainerStatus, now time.Time) bool {
+	last := c.LastTerminationState.Terminated
+	if c.State.Running == nil || c.RestartCount < 2 || !hasFailed(last) {
+		return false
+	}
+	return last.FinishedAt.Sub(last.StartedAt.Time) < shortRun && now.Sub(c.State.Running.StartedAt.Time) < shortRun
 }
 
 func crashes(container string, last *corev1.ContainerStateTerminated) string {
