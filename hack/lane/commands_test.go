@@ -68,7 +68,7 @@ func TestQEMUYieldsToTheNativeLane(t *testing.T) {
 		}
 		return value
 	}
-	want := min(niceOf("native")+5, lowestPriority)
+	want := min(niceOf("native")+3, lowestPriority)
 	for _, lane := range []string{"vm", "arm64"} {
 		if got := niceOf(lane); got != want {
 			t.Errorf("%s runs with the nice value %d; want %d", lane, got, want)
