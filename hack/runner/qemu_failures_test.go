@@ -193,6 +193,10 @@ func (f *faulty) test(t *testing.T, one fault) {
 	if len(st.Held) == 0 || st.Held[0].Version != version || st.Held[0].Reason != one.reason {
 		t.Errorf("in quarantine: %+v; want %s first", st.Held, version)
 	}
+	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was tried and did not stay: "+one.reason.String()))
+	if out, _ := f.Run(within(t, trialLimit), "cairnctl status"); !want.MatchString(out) { // it fails while the machine is not healthy
+		t.Errorf("cairnctl status lacks %s:\n%s", want, out)
+	}
 	if one.passed != "" {
 		checkEvidence(t, last.Evidence, regexp.MustCompile(one.passed))
 	}

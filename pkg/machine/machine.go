@@ -344,7 +344,9 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 		st.Health = m.upgrades.healthSeen()
 	}
 	if m.upgrades != nil {
-		open, _, _ := m.upgrades.history.State() // "cairnctl upgrade status" reports an error
+		// "cairnctl upgrade status" reports the errors of the history.
+		open, _, _ := m.upgrades.history.State()
+		st.Rollback, _ = m.upgrades.manager.Rollback()
 		st.UpgradeProblem = cmp.Or(m.upgrades.manager.Refusal(), open.Problem)
 	}
 	if m.clock != nil {

@@ -137,7 +137,7 @@ func (s signs) boots(a history.Attempt) int {
 
 // end says why a trial has failed. The release's own report counts most, then what its kernel left, then the watchdog.
 // Without any of these the release never started init, or the power was cut. A crash looks like a power cut where the
-// firmware clears the memory or the kernel keeps no log, so only one such trial of a version is forgiven.
+// firmware clears the memory or the kernel keeps no log, so the second such trial puts a version into quarantine.
 func (s signs) end(a history.Attempt) history.End {
 	e := history.End{Verdict: history.RolledBack, Boots: s.boots(a), Evidence: a.Evidence}
 	reported := s.report != nil && s.report.Slot == a.Slot

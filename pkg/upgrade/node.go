@@ -187,17 +187,9 @@ func (n *node) reportTrial(ctx context.Context) error {
 	if !ready {
 		return nil
 	}
-	all, err := n.m.o.History.Attempts()
-	if err != nil {
+	c, err := n.m.lastTrial()
+	if err != nil || c == told {
 		return err
-	}
-	held, err := n.m.o.History.Quarantined()
-	if err != nil {
-		return err
-	}
-	c := trialCondition(all, held)
-	if c == told {
-		return nil
 	}
 	if err := n.m.o.Node.Report(ctx, c); err != nil {
 		return err
@@ -210,6 +202,29 @@ func (n *node) reportTrial(ctx context.Context) error {
 
 // ConditionType is the type of the Node's condition that says how the last trial ended.
 const ConditionType = "UpgradeFailed"
+
+// Rollback says which version the machine tried last and why it went back. It returns "" if that version stayed, if none was tried,
+// and when the version has been cleared from quarantine.
+func (m *Manager) Rollback() (string, error) {
+	c, err := m.lastTrial()
+	if !c.Holds {
+		return "", err
+	}
+	return c.Message, nil
+}
+
+// lastTrial reads from the history how the last trial ended.
+func (m *Manager) lastTrial() (ownnode.Condition, error) {
+	all, err := m.o.History.Attempts()
+	if err != nil {
+		return ownnode.Condition{}, err
+	}
+	held, err := m.o.History.Quarantined()
+	if err != nil {
+		return ownnode.Condition{}, err
+	}
+	return trialCondition(all, held), nil
+}
 
 // trialCondition is the Node's condition by all attempts, the newest first, and the versions in quarantine. It is the zero
 // value if nothing was tried.

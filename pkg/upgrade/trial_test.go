@@ -7,7 +7,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 )
 
-// TestCrashesWithoutALog tries releases that restart in each boot and leave no cause. Each version is forgiven once.
+// TestCrashesWithoutALog tries releases that restart in each boot and leave no cause. Each version gets a second trial.
 func TestCrashesWithoutALog(t *testing.T) {
 	w := newWorld(t)
 	for _, trial := range []struct {
@@ -31,5 +31,26 @@ func TestCrashesWithoutALog(t *testing.T) {
 	}
 	if _, held, err := w.history.InQuarantine("1.2.0"); !held || err != nil {
 		t.Errorf("in quarantine: %v, %v; want true", held, err)
+	}
+}
+
+func TestRollbackIsShownUntilItIsCleared(t *testing.T) {
+	w := newWorld(t)
+	w.arm()
+	w.panic = "no init"
+	w.useUpTries()
+	m, err := w.boot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "version 1.1.0 was tried and did not stay: its kernel panicked: no init"
+	if got, err := m.Rollback(); got != want || err != nil {
+		t.Errorf("Rollback() = %q, %v; want %q", got, err, want)
+	}
+	if err := w.history.Release("1.1.0"); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := m.Rollback(); got != "" || err != nil {
+		t.Errorf("after the quarantine was cleared: Rollback() = %q, %v; want nothing", got, err)
 	}
 }

@@ -2,7 +2,7 @@ package status
 
 // Redact passes each text through mask that may quote the output of a program or a config file. Call it before Judge.
 func (s *Status) Redact(mask func(string) string) {
-	texts := []*string{&s.UpgradeProblem}
+	texts := []*string{&s.UpgradeProblem, &s.Rollback}
 	for i := range s.Phases {
 		texts = append(texts, &s.Phases[i].Error)
 	}

@@ -38,6 +38,8 @@ type Status struct {
 	DataDisk string `json:"data_disk,omitempty"`
 	// UpgradeProblem says why the upgrade that was begun stopped last, or which drivers the last one was refused for; empty if there is none.
 	UpgradeProblem string `json:"upgrade_problem,omitempty"`
+	// Rollback says why the machine went back from the version that it tried last; empty if it did not. It does not change the verdict.
+	Rollback string `json:"rollback,omitempty"`
 	// SecureBoot says whether the firmware has started the machine with Secure Boot on; nil without cairnd, and in container mode.
 	SecureBoot *bool `json:"secure_boot,omitempty"`
 	// LoaderProblem says why a PC's disk did not get the shim and GRUB of the running release. It does not change the verdict.

@@ -110,6 +110,9 @@ func printStatus(w io.Writer, st status.Status) error {
 	if st.UpgradeProblem != "" {
 		fmt.Fprintf(t, "Upgrade\t%s\n", strings.ReplaceAll(st.UpgradeProblem, "\n", "; "))
 	}
+	if st.Rollback != "" {
+		fmt.Fprintf(t, "Rollback\t%s\n\tSee `cairnctl upgrade history`.\n", strings.ReplaceAll(st.Rollback, "\n", "; "))
+	}
 	if st.Config != nil {
 		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}

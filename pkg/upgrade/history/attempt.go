@@ -53,7 +53,7 @@ func (r Reason) text() (string, bool) {
 	case Interrupted:
 		return "power cuts, or crashes that left no log, used up its tries", true
 	case Restarts:
-		return "unexplained restarts used up its tries in a second trial", true
+		return "power cuts, or crashes that left no log, used up its tries in a second trial too", true
 	}
 	return "", false
 }
