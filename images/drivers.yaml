@@ -60,7 +60,6 @@ sets:
       - drivers/thermal
       - drivers/watchdog
       # virtual machines
-      - drivers/char/virtio_console
       - drivers/hv
       - drivers/virtio
       - drivers/*/xen-*front
@@ -343,7 +342,7 @@ sets:
       - drivers/thermal/intel/int340x_thermal/int3406*
 
 # What no image has: these take a device away from its proper driver, or pass for a watchdog and never reset the machine.
-never: [drivers/video/fbdev, drivers/hid/usbhid/usbkbd, drivers/hid/usbhid/usbmouse, drivers/watchdog/mei_wdt]
+never: [drivers/video/fbdev, drivers/watchdog/mei_wdt]
 
 # What init loads at each boot, because no device asks for it.
 load:
@@ -417,7 +416,6 @@ initramfs:
     - drivers/usb/storage/usb-storage
     - drivers/virtio/virtio_mmio
     # What the controllers of a board wait for.
-    - drivers/bus/sun*
     - drivers/clk
     - drivers/devfreq/imx-bus
     - drivers/dma/*-dma
@@ -439,7 +437,6 @@ initramfs:
     - drivers/mailbox
     - drivers/mfd/axp20x*
     - drivers/mfd/mt6360-core
-    - drivers/mfd/rk8xx*
     - drivers/mfd/rohm-bd718x7
     - drivers/misc/rp1
     - drivers/nvmem
