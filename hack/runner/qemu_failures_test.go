@@ -193,13 +193,20 @@ func (f *faulty) test(t *testing.T, one fault) {
 	if len(st.Held) == 0 || st.Held[0].Version != version || st.Held[0].Reason != one.reason {
 		t.Errorf("in quarantine: %+v; want %s first", st.Held, version)
 	}
-	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was tried and did not stay: "+one.reason.String()))
-	if out, _ := f.Run(within(t, trialLimit), "cairnctl status"); !want.MatchString(out) { // it fails while the machine is not healthy
-		t.Errorf("cairnctl status lacks %s:\n%s", want, out)
-	}
+	f.showsRollback(t, version, one.reason)
 	if one.passed != "" {
 		checkEvidence(t, last.Evidence, regexp.MustCompile(one.passed))
 	}
+}
+
+// showsRollback waits until cairnctl status names the version and the reason. An emulated machine that still boots may not answer in time.
+func (f *faulty) showsRollback(t *testing.T, version string, reason history.Reason) {
+	t.Helper()
+	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was tried and did not stay: "+reason.String()))
+	must(t, pollSlowly(within(t, trialLimit), "the status shows the rollback", func(ctx context.Context) error {
+		out, err := f.Run(ctx, "cairnctl status") // it also fails while the machine is not healthy
+		return unless(want.MatchString(out), "it lacks %s: %v\n%s", want, err, out)
+	}))
 }
 
 // try upgrades to a version, runs the command damage before the restart if there is one, and returns the status after the rollback.
