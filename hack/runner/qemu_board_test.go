@@ -204,7 +204,11 @@ func TestBoardStore(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	_, url := serve(t, http.FileServer(http.Dir(dir)))
-	pace, err := vm.NewPace(t.Context(), upgradePace, built.Target)
+	slower := upgradePace
+	if built.Target == target.ARMv7 {
+		slower *= 4 // at less, three members and their clients overload the emulated machine
+	}
+	pace, err := vm.NewPace(t.Context(), slower, built.Target)
 	must(t, err)
 	m := newTestVM(t, built, VMOptions{Pace: pace, MemoryMiB: 2048, Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
