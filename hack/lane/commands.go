@@ -114,8 +114,7 @@ func commands(ctx context.Context, lane string, o Options) ([]command, error) {
 //
 // All machines in namespaces share one cgroup. In a container, or in a session without an autogroup (sched(7)), that cgroup gets as
 // much processor time as one thread of QEMU. Two emulated machines would leave a fifth to a whole cluster, whose servers then lose
-// their leases. At this nice value a thread weighs half: the cluster gets a third beside two machines, and half beside one. A higher
-// value starves the emulated server instead.
+// their leases. At this nice value a thread weighs half: the cluster gets a third beside two machines, and half beside one.
 func yielding(c command) command { return withNice(3, c) }
 
 // inBackground makes a command run beside the others, at the lowest priority.

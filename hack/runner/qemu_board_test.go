@@ -206,7 +206,7 @@ func TestBoardStore(t *testing.T) {
 	_, url := serve(t, http.FileServer(http.Dir(dir)))
 	slower := upgradePace
 	if built.Target == target.ARMv7 {
-		slower *= 4 // at less, three members and their clients overload the emulated machine
+		slower *= 4 // at upgradePace, three members and their clients use up the emulated processors
 	}
 	pace, err := vm.NewPace(t.Context(), slower, built.Target)
 	must(t, err)
