@@ -50,7 +50,7 @@ func TestVMEncryptedUpgrades(t *testing.T) {
 	m.start(t)
 	m.sees(t, `slot b is on trial`, `the TPM refuses`, locked, `the old one comes back by itself`)
 	m.seesAmidTroubles(t, byTPM)
-	m.sees(t, `version 0.2.0 was tried and did not stay`)
+	m.sees(t, `version 0.2.0 was rolled back`)
 
 	t.Log("an upgrade with a new GRUB")
 	command(t, m.VM, "cairnctl upgrade quarantine --clear 0.2.0 && cairnctl upgrade --to 0.2.0")
@@ -64,7 +64,7 @@ func TestVMEncryptedUpgrades(t *testing.T) {
 
 	t.Log("a kernel that panics")
 	command(t, m.VM, "cairnctl upgrade --to 0.3.0")
-	m.sees(t, `slot a is on trial`, `Kernel panic`, `slot a has no tries left`, byTPM, `version 0.3.0 was tried and did not stay`)
+	m.sees(t, `slot a is on trial`, `Kernel panic`, `slot a has no tries left`, byTPM, `version 0.3.0 was rolled back`)
 
 	t.Log("a new firmware and a new dbx")
 	before := does(t, m, "sync; cat /sys/class/tpm/tpm0/pcr-sha256/[07]")

@@ -202,7 +202,7 @@ func (f *faulty) test(t *testing.T, one fault) {
 // showsRollback waits until cairnctl status names the version and the reason. An emulated machine that still boots may not answer in time.
 func (f *faulty) showsRollback(t *testing.T, version string, reason history.Reason) {
 	t.Helper()
-	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was tried and did not stay: "+reason.String()))
+	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was rolled back: "+reason.String()))
 	must(t, pollSlowly(within(t, trialLimit), "the status shows the rollback", func(ctx context.Context) error {
 		out, err := f.Run(ctx, "cairnctl status") // it also fails while the machine is not healthy
 		return unless(want.MatchString(out), "it lacks %s: %v\n%s", want, err, out)

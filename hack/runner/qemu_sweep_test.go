@@ -88,7 +88,7 @@ func TestSweepGivenUp(t *testing.T) {
 	lane.Require(t, "sweep")
 	r := record(t, "given-up", lonelyAgent, inQEMU(func(t *testing.T, s shop) {
 		command(t, s.VM, "cairnctl upgrade")
-		expect(t, s.VM, `slot a \(confirmed\)`, `slot b \(trial\)`, `does not stay`, `slot a \(confirmed\)`)
+		expect(t, s.VM, `slot a \(confirmed\)`, `slot b \(trial\)`, `failed its trial`, `slot a \(confirmed\)`)
 	}))
 	t.Run("judged", r.judge)
 	t.Run("wrong orders", r.testWrongOrders)

@@ -262,7 +262,7 @@ func TestVMDamagedSlot(t *testing.T) {
 	damage(func(image string) error { return imagefile.WriteAt(image, partition.RootA, make([]byte, 512), 1024) }) // the superblock
 	expect(t, m, `CAIRN CANNOT START`)
 	restart() // once may be a bad contact
-	expect(t, m, `The release in slot b is tried next`, `slot b \(trial\)`, `is not healthy, and stays: slot a is damaged`)
+	expect(t, m, `The release in slot b is tried next`, `slot b \(trial\)`, `is not healthy, but cannot be rolled back: slot a is damaged`)
 	u.await(t, trialLimit, "slot b is confirmed", func(st upgradeStatus) error {
 		return unless(st.Slot == slot.B && st.Confirmed == slot.B && st.Trial == "" && st.Doing == "", "%+v", st)
 	})

@@ -132,7 +132,7 @@ type Cairn struct {
 	Backup Backup `yaml:"backup,omitempty"`
 	// Upgrade says where releases come from, and when; see `cairnctl help upgrade`.
 	Upgrade Upgrade `yaml:"upgrade,omitempty" whole:""`
-	// Health says what a new release must achieve, or else the machine goes back.
+	// Health says what a new release must achieve, or else the machine rolls back.
 	Health Health `yaml:"health,omitempty"`
 	// Registries are mirrors of and logins at the registries of container images; see `cairnctl help registries`.
 	Registries Registries `yaml:"registries,omitempty"`

@@ -237,11 +237,11 @@ func trialCondition(all []history.Attempt, held []history.Quarantine) ownnode.Co
 	cleared := a.Reason.Quarantines() && !slices.ContainsFunc(held, func(q history.Quarantine) bool { return q.Version == a.To.Version })
 	switch {
 	case a.Verdict == history.Confirmed:
-		return ownnode.Condition{Type: ConditionType, Reason: "UpgradeConfirmed", Message: fmt.Sprintf("version %s was tried and stays", a.To.Version)}
+		return ownnode.Condition{Type: ConditionType, Reason: "UpgradeConfirmed", Message: fmt.Sprintf("version %s is confirmed", a.To.Version)}
 	case cleared:
 		return ownnode.Condition{Type: ConditionType, Reason: "QuarantineCleared", Message: fmt.Sprintf("version %s may be tried again", a.To.Version)}
 	}
-	text := fmt.Sprintf("version %s was tried and did not stay: %s", a.To.Version, a.Reason)
+	text := fmt.Sprintf("version %s was rolled back: %s", a.To.Version, a.Reason)
 	if a.Text != "" {
 		text += ": " + a.Text
 	}

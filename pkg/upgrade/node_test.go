@@ -23,12 +23,12 @@ func TestTrialCondition(t *testing.T) {
 		want ownnode.Condition
 	}{
 		{"nothing tried", []history.Attempt{open, attempt(history.Abandoned, "", "")}, nil, ownnode.Condition{}},
-		{"stays", []history.Attempt{open, good, bad}, held, ownnode.Condition{Type: "UpgradeFailed", Reason: "UpgradeConfirmed", Message: "version 1.1.0 was tried and stays"}},
+		{"stays", []history.Attempt{open, good, bad}, held, ownnode.Condition{Type: "UpgradeFailed", Reason: "UpgradeConfirmed", Message: "version 1.1.0 is confirmed"}},
 		{"went back", []history.Attempt{bad, good}, held, ownnode.Condition{Type: "UpgradeFailed", Holds: true, Reason: "Panic",
-			Message: "version 1.1.0 was tried and did not stay: its kernel panicked: no init"}},
+			Message: "version 1.1.0 was rolled back: its kernel panicked: no init"}},
 		{"cleared", []history.Attempt{bad}, nil, ownnode.Condition{Type: "UpgradeFailed", Reason: "QuarantineCleared", Message: "version 1.1.0 may be tried again"}},
 		{"power cuts", []history.Attempt{attempt(history.RolledBack, history.Interrupted, "")}, nil, ownnode.Condition{Type: "UpgradeFailed", Holds: true, Reason: "Interrupted",
-			Message: "version 1.1.0 was tried and did not stay: power cuts, or crashes that left no log, used up its tries"}},
+			Message: "version 1.1.0 was rolled back: power cuts, or crashes that left no log, used up its tries"}},
 	} {
 		if diff := cmp.Diff(tt.want, trialCondition(tt.all, tt.held)); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)

@@ -115,7 +115,7 @@ func (t *trial) close(ctx context.Context, a history.Attempt, end history.End, s
 		}
 	}
 	if end.Verdict == history.RolledBack {
-		o.Host.Announce(ctx, fmt.Sprintf("version %s was tried and did not stay: %s; version %s runs on", a.To.Version, end.Reason, o.Running.Version))
+		o.Host.Announce(ctx, fmt.Sprintf("version %s was rolled back: %s; version %s is running", a.To.Version, end.Reason, o.Running.Version))
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (t *trial) judge(ctx context.Context, a history.Attempt, slots slot.State) 
 	end := history.End{Verdict: history.Confirmed, Text: v.Reason, Boots: a.Boots, Evidence: evidence(v), Steps: []history.StepTime{judged}}
 	report, err := o.Selector.Report()
 	if !v.Healthy && err == nil && report.LastResort { // only the running release can write the other slot anew
-		o.Host.Announce(ctx, fmt.Sprintf("version %s is not healthy, and stays: slot %s is damaged", version, slots.Confirmed))
+		o.Host.Announce(ctx, fmt.Sprintf("version %s is not healthy, but cannot be rolled back: slot %s is damaged", version, slots.Confirmed))
 	} else if !v.Healthy {
 		end.Verdict, end.Reason = history.RolledBack, history.Health
 		if err := t.m.close(a.ID, end); err != nil {
@@ -282,7 +282,7 @@ func (t *trial) end(ctx context.Context, text string) error {
 // deadline permits.
 func (t *trial) goBack(ctx context.Context, why string, drains bool) error {
 	o := t.m.o
-	o.Host.Announce(ctx, fmt.Sprintf("version %s does not stay: %s; going back", o.Running.Version, why))
+	o.Host.Announce(ctx, fmt.Sprintf("version %s failed its trial: %s; rolling back", o.Running.Version, why))
 	_, err := o.Selector.RollBack()
 	if err != nil {
 		o.Log.Error("not rolled back, the tries will run out", "error", err)

@@ -43,7 +43,7 @@ func TestRollbackIsShownUntilItIsCleared(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const want = "version 1.1.0 was tried and did not stay: its kernel panicked: no init"
+	const want = "version 1.1.0 was rolled back: its kernel panicked: no init"
 	if got, err := m.Rollback(); got != want || err != nil {
 		t.Errorf("Rollback() = %q, %v; want %q", got, err, want)
 	}

@@ -119,10 +119,10 @@ func (s *runningSlot) expire(at time.Duration) {
 		return // while this call waited for the lock
 	}
 	if all := s.processes(); all == nil {
-		s.log.Printf("%v (%v) and this version has not even started its services: going back to the old one", errOverdue, at)
+		s.log.Printf("%v (%v) and this version has not even started its services: rolling back", errOverdue, at)
 	} else {
 		why := noVerdict(all, at)
-		s.log.Printf("%v (%v) and nobody confirmed this version: going back to the old one; %s: %v", errOverdue, at, judge, why)
+		s.log.Printf("%v (%v) and nobody confirmed this version: rolling back; %s: %v", errOverdue, at, judge, why)
 		s.current().Failed(judge, why)
 	}
 	s.goBack()

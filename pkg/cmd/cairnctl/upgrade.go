@@ -24,7 +24,7 @@ const upgradeLong = `Upgrade this machine to another release of Cairn.
 
 The command writes the release to the inactive slot, reads it back and compares it with its signed digests. Then the machine
 restarts into it, on trial. If the new release does not start, or is not healthy in time (cairn.health in the
-configuration), the machine goes back to the old release and does not take the failed version again.
+configuration), the machine rolls back to the old release and does not take the failed version again.
 
 After an interruption, also by a power cut, the upgrade continues by itself. It then waits for the window of
 cairn.upgrade.window before it restarts the machine. "cairnctl upgrade cancel" ends it.
@@ -247,7 +247,7 @@ func upgradeQuarantineCommand(n node) *cobra.Command {
 	})
 }
 
-const rollbackLong = `Go back to the release that ran before.
+const rollbackLong = `Roll back to the previous release.
 
 If the running release is on trial, this ends the trial at once. If it is confirmed, the machine restarts into the release
 before it, on trial: if that is not healthy, the machine comes back. The machine does not take the version that it leaves
@@ -256,7 +256,7 @@ again until you allow it with "cairnctl upgrade quarantine --clear VERSION".`
 func rollbackCommand(n node) *cobra.Command {
 	var why string
 	cmd := &cobra.Command{
-		Use: "rollback", Short: "Go back to the release that ran before", Long: rollbackLong,
+		Use: "rollback", Short: "Roll back to the previous release", Long: rollbackLong,
 		Example: "  cairnctl rollback\n  cairnctl rollback --reason 'the receipt printer does not print'",
 		Args:    usage(cobra.NoArgs),
 	}

@@ -78,13 +78,13 @@ func TestPod(t *testing.T) {
 		{"no image", 0, waits("ImagePullBackOff", "Back-off: failed: no such host"), "",
 			"the node till lacks the image shop/web:1 and cannot pull it: no such host. Check its name and the registry, or copy an archive of the image to /var/lib/cairn/images on till."},
 		{"no Secret", 0, waits("CreateContainerConfigError", `secret "db" not found`), "", `app cannot start: secret "db" not found`},
-		{"pauses", 0, waits("CrashLoopBackOff", ""), "", "ends again and again. See `kubectl -n shop logs web -c app`."},
+		{"pauses", 0, waits("CrashLoopBackOff", ""), "", "keeps crashing. See `kubectl -n shop logs web -c app`."},
 		{"between pauses", 0, ended("OOMKilled", 3), "", "runs out of memory"},
 		{"prints a secret", 0, func(p *corev1.Pod) {
 			ended("Error", 3)(p)
 			p.Status.ContainerStatuses[0].State.Terminated.Message = "password=tulip"
-		}, "", "ends again and again, with exit code"},
-		{"runs between crashes", 0, runsAgain("Error", 3, time.Second, time.Second), "", "ends again and again, with exit code 2"},
+		}, "", "keeps crashing, with exit code"},
+		{"runs between crashes", 0, runsAgain("Error", 3, time.Second, time.Second), "", "keeps crashing, with exit code 2"},
 		{"has recovered", 0, runsAgain("Error", 3, time.Second, time.Minute), "", ""},
 		{"restarted once", 0, runsAgain("Error", 1, time.Second, time.Second), "", ""},
 		{"restarted after days", 0, runsAgain("Error", 3, 72*time.Hour, time.Second), "", ""},

@@ -164,7 +164,7 @@ func runsBetweenCrashes(c corev1.ContainerStatus, now time.Time) bool {
 }
 
 func crashes(container string, last *corev1.ContainerStateTerminated) string {
-	text := "the container " + container + " ends again and again"
+	text := "the container " + container + " keeps crashing"
 	switch {
 	case last == nil:
 		return text

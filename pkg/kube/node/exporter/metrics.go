@@ -13,7 +13,7 @@ var (
 	metricHealthy = metric("cairn_machine_healthy", "1 if cairnctl status finds nothing wrong; 0 if it does, or has no answer.")
 
 	metricTrial      = metric("cairn_upgrade_trial", "1 while the running release is on trial.")
-	metricRolledBack = metric("cairn_upgrade_rolled_back", "1 if the machine went back from the last release that it tried.", "version", "reason")
+	metricRolledBack = metric("cairn_upgrade_rolled_back", "1 if the machine rolled back from the last release that it tried.", "version", "reason")
 	metricStalled    = metric("cairn_upgrade_stalled", "1 if an upgrade has stopped with an error before its trial.")
 
 	metricTime    = metric("cairn_time_seconds", "The machine's clock, in seconds since 1970.")

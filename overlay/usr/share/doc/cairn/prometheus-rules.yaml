@@ -58,10 +58,10 @@ groups:
     expr: max by (shop, node, version, reason) (cairn_upgrade_rolled_back) == 1
     labels: {severity: warning}
     annotations:
-      summary: A machine went back from a release.
+      summary: A machine rolled back from a release.
       description: >-
-        {{ $labels.node }} went back from {{ $labels.version }}, with the reason
-        "{{ $labels.reason }}". See `cairnctl upgrade history`.
+        {{ $labels.node }} rolled back from {{ $labels.version }}, with the
+        reason "{{ $labels.reason }}". See `cairnctl upgrade history`.
 
   - alert: CairnUpgradeTrialTooLong
     expr: max by (shop, node) (cairn_upgrade_trial) == 1
