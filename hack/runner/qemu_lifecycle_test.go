@@ -1,18 +1,13 @@
 package runner
 
 import (
-	"context"
 	"fmt"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
 	"time"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
-	"github.com/cairn-os/cairn/pkg/build/child"
 )
 
 // lifecycleConfig is for a server at 10.89.0.11 that starts other machines on its wire, and upgrades from a URL. Its page is
@@ -42,7 +37,9 @@ func TestVMLifecycle(t *testing.T) {
 	must(t, err)
 
 	blank := startBlankMachine(t, m) // it loads the system meanwhile, which is mostly waiting
-	t.Run("NetworkPolicy", (&shopMachine{VM: m, cluster: api, image: built.HelloTag}).testNetworkPolicy)
+	if !t.Run("NetworkPolicy", (&shopMachine{VM: m, image: built.HelloTag}).testNetworkPolicy) {
+		return // a policy that is left would block the page
+	}
 	t.Run("netboot and installation", func(t *testing.T) {
 		expect(t, blank, `This machine is approved`, `install: .*root`, `node till-1, slot a`)
 		shows(t, operator{m}, "kubectl get nodes", `till-1 +Ready`)
@@ -65,14 +62,4 @@ func startBlankMachine(t *testing.T, server *VM) *VM {
 	does(t, server, "cairnctl machines approve --serial PF25 --hostname till-1 --config -",
 		"cairn: {taints: ['spare=true:NoSchedule'], network: {interfaces: {eth0: {addresses: [10.89.0.25/24], gateway: 10.89.0.11}}}}")
 	return blankMachine(t, server, vm.BIOS, 25, true, nil)
-}
-
-// operator runs command lines on the build machine, with the kubectl and the kubeconfig that Access has left for a machine.
-// In emulation each start of kubectl takes many seconds.
-type operator struct{ *VM }
-
-func (o operator) Run(ctx context.Context, line string) (string, error) {
-	cmd := exec.CommandContext(ctx, "sh", "-c", line)
-	cmd.Env = []string{"HOME=" + o.o.Dir, "KUBECONFIG=" + filepath.Join(o.o.Dir, "kubeconfig"), "PATH=" + o.o.Dir + ":" + os.Getenv("PATH")}
-	return child.Output(cmd)
 }

@@ -12,6 +12,7 @@ import (
 func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 	const (
 		policy = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: %[1]s}, spec: {podSelector: {matchLabels: {app: %[1]s}}, %s}}"
+		friend = "{apiVersion: v1, kind: Pod, metadata: {name: friend, labels: {app: friend}}, spec: {containers: [{name: c, image: %q}]}}"
 		// A client asks from its first instruction on, and then logs each outcome that differs from the one before.
 		client = `{apiVersion: v1, kind: Pod, metadata: {name: %[1]s, labels: {app: %[1]s}}, spec: {terminationGracePeriodSeconds: 1, containers: [{name: c, image: %q, command: [/bin/busybox, sh, -c,
   'while :; do now=blocked; timeout 5 nc %s </dev/null >/dev/null && now=open; [ $now = "$was" ] || echo $now; was=$now; sleep 1; done']}]}}`
@@ -21,8 +22,8 @@ func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 	desk := operator{s.VM}
 	does(t, desk, "kubectl apply --validate=false -f -",
 		fmt.Sprintf(policy, helloName, "ingress: [{from: [{podSelector: {matchLabels: {app: friend}}}]}]"),
-		fmt.Sprintf(policy, "prisoner", "policyTypes: [Egress]"))
-	must(t, s.cluster.createPod(within(t, bootLimit), "friend", s.image))
+		fmt.Sprintf(policy, "prisoner", "policyTypes: [Egress]"),
+		fmt.Sprintf(friend, s.image))
 	shows(t, s, queued, `^\d+$`)
 	shows(t, desk, inPod("friend", "timeout 20 wget -qO- hello"), HelloText)
 
@@ -59,5 +60,5 @@ func (s *shopMachine) testNetworkPolicy(t *testing.T) {
 	}
 	does(t, desk, "kubectl delete networkpolicies --all")
 	shows(t, s, fmt.Sprintf(log+";"+log, "stranger", "prisoner"), "open\n.*open$")
-	does(t, desk, "kubectl delete pods friend stranger prisoner --grace-period 1")
+	does(t, desk, "kubectl delete pods friend stranger prisoner --grace-period 1 --ignore-not-found")
 }
