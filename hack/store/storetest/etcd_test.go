@@ -6,12 +6,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/etcdtest"
 	"github.com/cairn-os/cairn/hack/store/storetest"
 )
 
 // TestEtcd proves the suite: what a real etcd does not do, it must not ask.
 func TestEtcd(t *testing.T) {
+	lane.Long(t, "hack/store/storetest")
 	storetest.Run(t, func(t *testing.T) *clientv3.Client { return start(t, t.TempDir(), false) })
 }
 

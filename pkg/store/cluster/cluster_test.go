@@ -229,6 +229,7 @@ func empty(t *testing.T, client *clientv3.Client) {
 
 // TestConformanceThroughFollower is the suite of the single store, unchanged.
 func TestConformanceThroughFollower(t *testing.T) {
+	lane.Long(t, "pkg/store")
 	c := three(t)
 	leader := c.leader()
 	var follower *testNode

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/powerloss"
 	"github.com/cairn-os/cairn/pkg/store"
 	"github.com/cairn-os/cairn/pkg/store/member"
@@ -144,6 +145,7 @@ func TestDecline(t *testing.T) {
 // TestGoBackPowerCut cuts the power at any point of going back. What is left are the newer data, and no word of a loss, or
 // the snapshot's, and the loss.
 func TestGoBackPowerCut(t *testing.T) {
+	lane.Long(t, "pkg/store")
 	if err := powerloss.Available(); err != nil {
 		t.Skip(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/powerloss"
 	"github.com/cairn-os/cairn/pkg/store/member"
 )
@@ -42,6 +43,7 @@ func number(t *testing.T, name string, otherwise uint64) uint64 {
 // is the former member or the recovered one, each with all keys; the next call
 // or start tidies up, and recovering again succeeds.
 func TestRecoverPowerCut(t *testing.T) {
+	lane.Long(t, "pkg/store")
 	if err := powerloss.Available(); err != nil {
 		t.Skip(err)
 	}
