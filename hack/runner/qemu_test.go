@@ -12,6 +12,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
@@ -178,7 +179,7 @@ func TestVMPulledPlug(t *testing.T) {
 			t.Fatalf("cut %d: %v\n%s", i, err, m.Console().Tail(40))
 		}
 		t.Logf("cut %d: the pod runs %.1f s after power-on", i, time.Since(m.PowerOn()).Seconds())
-		if err := cluster.deletePod(within(t, time.Minute), name); err != nil {
+		if err := cluster.deletePod(within(t, bootLimit), name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -187,16 +188,23 @@ func TestVMPulledPlug(t *testing.T) {
 // createPod creates a pod that is bound to no controller, so that nothing but
 // the store can bring it back.
 func (c *Cluster) createPod(ctx context.Context, name, image string) error {
-	_, err := c.CoreV1().Pods(namespace).Create(ctx, &corev1.Pod{
+	return createOnce(ctx, c.CoreV1().Pods(namespace), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{
 			Name: "hello", Image: image, ImagePullPolicy: corev1.PullNever,
 		}}},
-	}, metav1.CreateOptions{})
-	return err
+	})
 }
 
 func (c *Cluster) deletePod(ctx context.Context, name string) error {
 	now := int64(0)
-	return c.CoreV1().Pods(namespace).Delete(ctx, name, metav1.DeleteOptions{GracePeriodSeconds: &now})
+	repeated := false
+	return repeatOnTimeout(ctx, func(ctx context.Context) error {
+		err := c.CoreV1().Pods(namespace).Delete(ctx, name, metav1.DeleteOptions{GracePeriodSeconds: &now})
+		if repeated && apierrors.IsNotFound(err) {
+			return nil // the request that timed out has deleted it
+		}
+		repeated = true
+		return err
+	})
 }

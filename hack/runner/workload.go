@@ -14,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/clientcmd"
@@ -80,6 +81,23 @@ func pollSlowly(ctx context.Context, what string, cond func(context.Context) err
 	return nil
 }
 
+// repeatOnTimeout calls request again while it times out, until ctx ends, so request must be idempotent. The build machine's
+// clock is not slowed like an emulated machine's, whose busy server misses the client's timeouts. Other errors return at once.
+func repeatOnTimeout(ctx context.Context, request func(context.Context) error) (err error) {
+	_ = retry.Poll(ctx, 500*time.Millisecond, func(ctx context.Context) bool { // if ctx ends, err has the last timeout
+		err = request(ctx)
+		return !timedOut(err)
+	})
+	return err
+}
+
+// timedOut reports whether the client or the server has given up waiting.
+func timedOut(err error) bool {
+	client := utilnet.IsTimeout(err) || utilnet.IsHTTP2ConnectionLost(err)
+	server := apierrors.IsTimeout(err) || apierrors.IsServerTimeout(err)
+	return client || server
+}
+
 // WaitNodeReady waits until the node name is Ready.
 func (c *Cluster) WaitNodeReady(ctx context.Context, name string) error {
 	return c.waitNode(ctx, name, corev1.NodeReady, corev1.ConditionTrue)
@@ -105,7 +123,7 @@ func (c *Cluster) waitNode(ctx context.Context, name string, condition corev1.No
 }
 
 // DeployHello creates the demonstration: a Deployment of image and a Service
-// of type NodePort on HelloPort.
+// of type NodePort on HelloPort. It leaves what exists already, and tries again after a timeout until ctx ends.
 func (c *Cluster) DeployHello(ctx context.Context, image string) error {
 	labels := map[string]string{"app": helloName}
 	meta := metav1.ObjectMeta{Name: helloName, Labels: labels}
@@ -126,23 +144,31 @@ func (c *Cluster) DeployHello(ctx context.Context, image string) error {
 		Type: corev1.ServiceTypeNodePort, Selector: labels,
 		Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080), NodePort: HelloPort}},
 	}}
-	// Not "create, unless it exists": the API server looks at the node port
-	// first, and reports that as taken.
-	if _, err := c.AppsV1().Deployments(namespace).Get(ctx, helloName, metav1.GetOptions{}); apierrors.IsNotFound(err) {
-		if _, err := c.AppsV1().Deployments(namespace).Create(ctx, deployment, metav1.CreateOptions{}); err != nil {
-			return fmt.Errorf("create deployment %s: %w", helloName, err)
-		}
-	} else if err != nil {
-		return err
+	if err := createOnce(ctx, c.AppsV1().Deployments(namespace), deployment); err != nil {
+		return fmt.Errorf("create deployment %s: %w", helloName, err)
 	}
-	if _, err := c.CoreV1().Services(namespace).Get(ctx, helloName, metav1.GetOptions{}); apierrors.IsNotFound(err) {
-		if _, err := c.CoreV1().Services(namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
-			return fmt.Errorf("create service %s: %w", helloName, err)
-		}
-	} else if err != nil {
-		return err
+	if err := createOnce(ctx, c.CoreV1().Services(namespace), service); err != nil {
+		return fmt.Errorf("create service %s: %w", helloName, err)
 	}
 	return nil
+}
+
+// resource is the part of a typed client of client-go that createOnce needs.
+type resource[T any] interface {
+	Get(context.Context, string, metav1.GetOptions) (T, error)
+	Create(context.Context, T, metav1.CreateOptions) (T, error)
+}
+
+// createOnce creates object unless it exists, which it may after a timeout. It asks first: for a Service that exists,
+// the API server reports that the node port is taken.
+func createOnce[T metav1.Object](ctx context.Context, objects resource[T], object T) error {
+	return repeatOnTimeout(ctx, func(ctx context.Context) error {
+		_, err := objects.Get(ctx, object.GetName(), metav1.GetOptions{})
+		if apierrors.IsNotFound(err) {
+			_, err = objects.Create(ctx, object, metav1.CreateOptions{})
+		}
+		return err
+	})
 }
 
 // WaitPod waits until a pod of the label app=name is ready and returns it.

@@ -1,0 +1,61 @@
+package runner
+
+import (
+	"errors"
+	"net/url"
+	"os"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+)
+
+// failingOnce returns a cluster that carries out the first request of a verb, and then answers it with err.
+func failingOnce(verb string, err error) *Cluster {
+	server, failed := fake.NewSimpleClientset(), false
+	server.PrependReactor(verb, "*", func(request clienttesting.Action) (bool, runtime.Object, error) {
+		if failed {
+			return false, nil, nil
+		}
+		failed = true
+		_, _, refusal := clienttesting.ObjectReaction(server.Tracker())(request)
+		return true, nil, errors.Join(err, refusal)
+	})
+	return &Cluster{server}
+}
+
+func TestRequestsAreRepeatedAfterATimeout(t *testing.T) {
+	for _, timeout := range []error{
+		&url.Error{Op: "Post", Err: os.ErrDeadlineExceeded},
+		errors.New("http2: client connection lost"),
+		apierrors.NewTimeoutError("request did not complete", 0),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			ctx := within(t, time.Minute)
+			c := failingOnce("create", timeout)
+			must(t, c.DeployHello(ctx, "hello:1"))
+			_, err := c.CoreV1().Services(namespace).Get(ctx, helloName, metav1.GetOptions{})
+			must(t, err)
+
+			c = failingOnce("delete", timeout)
+			must(t, c.createPod(ctx, "plug", "hello:1"))
+			must(t, c.deletePod(ctx, "plug"))
+			if err := c.deletePod(ctx, "plug"); !apierrors.IsNotFound(err) {
+				t.Errorf("deleting the pod again: error %v, want that it is not found", err)
+			}
+		})
+	}
+}
+
+func TestARefusedRequestIsNotRepeated(t *testing.T) {
+	c := failingOnce("create", &url.Error{Op: "Post", Err: syscall.ECONNREFUSED})
+	if err := c.DeployHello(t.Context(), "hello:1"); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("error %v, want the refused connection", err)
+	}
+}
