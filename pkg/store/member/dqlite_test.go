@@ -7,7 +7,9 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -128,4 +130,31 @@ func TestAbandonedQuery(t *testing.T) {
 	}
 	exec(t, openDB(t, a), "CREATE TABLE t (x)")
 	a.stop()
+}
+
+// TestRowAtTheEndOfTheBuffer makes an answer's second row begin where the
+// connection's buffer ends, which at first is after a page of memory. A write
+// past that end aborts the process. The rows have so many columns that their
+// headers are larger than the 8 bytes that malloc has to spare on 64 bits.
+func TestRowAtTheEndOfTheBuffer(t *testing.T) {
+	db := openDB(t, newNetwork(t).start("a"))
+	db.SetMaxIdleConns(0) // Each query gets a new buffer.
+	query := "SELECT zeroblob(?)" + strings.Repeat(", 1", 40) + " FROM (VALUES (1), (2))"
+	for size := os.Getpagesize() - 1024; size < os.Getpagesize(); size += 8 {
+		if count, err := countRows(db, query, size); count != 2 || err != nil {
+			t.Fatalf("with blobs of %d bytes: %d rows, error %v; want 2", size, count, err)
+		}
+	}
+}
+
+func countRows(db *sql.DB, query string, args ...any) (count int, err error) {
+	rows, err := db.Query(query, args...)
+	if err != nil {
+		return 0, err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		count++
+	}
+	return count, rows.Err()
 }
