@@ -62,7 +62,7 @@ func runs(t *testing.T, target Target, count int, full uint64, brief ...uint64) 
 			for _, exit := range r.Exits {
 				// etcd may panic on a full disk; the store must not, ever.
 				if _, reference := target.(etcdTarget); !reference && !strings.Contains(exit, "exit status 1") {
-					t.Errorf("%s: see %s", exit, r.Output)
+					t.Errorf("%s\n%s", exit, lastWords(t, r.Output))
 				}
 			}
 			if err != nil {
@@ -73,6 +73,29 @@ func runs(t *testing.T, target Target, count int, full uint64, brief ...uint64) 
 			}
 		})
 	}
+}
+
+// lastWords returns the lines of the nodes' logs in dir that no logger wrote,
+// such as a failed assertion. On an emulated machine dir is lost with the test.
+func lastWords(t *testing.T, dir string) string {
+	t.Helper()
+	logs, err := filepath.Glob(filepath.Join(dir, "node*.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var words strings.Builder
+	for _, log := range logs {
+		text, err := os.ReadFile(log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(text)) {
+			if !strings.HasPrefix(line, "time=") {
+				words.WriteString(filepath.Base(log) + ": " + line)
+			}
+		}
+	}
+	return words.String()
 }
 
 // TestEtcd proves the checker: it must find nothing wrong with etcd.
