@@ -179,7 +179,7 @@ func TestVMPulledPlug(t *testing.T) {
 			t.Fatalf("cut %d: %v\n%s", i, err, m.Console().Tail(40))
 		}
 		t.Logf("cut %d: the pod runs %.1f s after power-on", i, time.Since(m.PowerOn()).Seconds())
-		if err := cluster.deletePod(within(t, bootLimit), name); err != nil {
+		if err := cluster.deletePod(within(t, time.Minute), name); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -188,23 +188,35 @@ func TestVMPulledPlug(t *testing.T) {
 // createPod creates a pod that is bound to no controller, so that nothing but
 // the store can bring it back.
 func (c *Cluster) createPod(ctx context.Context, name, image string) error {
-	return createOnce(ctx, c.CoreV1().Pods(namespace), &corev1.Pod{
+	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"app": name}},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{
 			Name: "hello", Image: image, ImagePullPolicy: corev1.PullNever,
 		}}},
+	}
+	return applyOnce(ctx, apierrors.IsAlreadyExists, func(ctx context.Context) error {
+		_, err := c.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{})
+		return err
 	})
 }
 
 func (c *Cluster) deletePod(ctx context.Context, name string) error {
 	now := int64(0)
-	repeated := false
+	return applyOnce(ctx, apierrors.IsNotFound, func(ctx context.Context) error {
+		return c.CoreV1().Pods(namespace).Delete(ctx, name, metav1.DeleteOptions{GracePeriodSeconds: &now})
+	})
+}
+
+// applyOnce retries a request after a timeout. An error that matches applied counts as success only on a retry, where it shows
+// that the request that timed out was carried out.
+func applyOnce(ctx context.Context, applied func(error) bool, request func(context.Context) error) error {
+	retried := false
 	return repeatOnTimeout(ctx, func(ctx context.Context) error {
-		err := c.CoreV1().Pods(namespace).Delete(ctx, name, metav1.DeleteOptions{GracePeriodSeconds: &now})
-		if repeated && apierrors.IsNotFound(err) {
-			return nil // the request that timed out has deleted it
+		err := request(ctx)
+		if retried && applied(err) {
+			return nil
 		}
-		repeated = true
+		retried = true
 		return err
 	})
 }

@@ -43,6 +43,12 @@ func TestRequestsAreRepeatedAfterATimeout(t *testing.T) {
 			_, err := c.CoreV1().Services(namespace).Get(ctx, helloName, metav1.GetOptions{})
 			must(t, err)
 
+			c = failingOnce("create", timeout)
+			must(t, c.createPod(ctx, "plug", "hello:1"))
+			if err := c.createPod(ctx, "plug", "hello:1"); !apierrors.IsAlreadyExists(err) {
+				t.Errorf("creating the pod again: error %v, want that it exists", err)
+			}
+
 			c = failingOnce("delete", timeout)
 			must(t, c.createPod(ctx, "plug", "hello:1"))
 			must(t, c.deletePod(ctx, "plug"))
