@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
-	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // operator runs command lines on the build machine, with the kubectl and the kubeconfig that Access has left for a machine.
@@ -22,11 +21,12 @@ var kubectlTimeout = regexp.MustCompile(`TLS handshake timeout|http2: client con
 // Run repeats the line while kubectl times out, until ctx ends, so the line must be idempotent. The build machine's clock is not
 // slowed like the machine's, and a busy emulated server misses those timeouts. A refused connection is an error at once.
 func (o operator) Run(ctx context.Context, line string) (out string, err error) {
-	_ = retry.Poll(ctx, 0, func(ctx context.Context) bool { // if ctx ends, err has the last timeout
+	retriable := func(err error) bool { return kubectlTimeout.MatchString(err.Error()) }
+	err = repeatWhile(ctx, 0, retriable, func(ctx context.Context) (err error) {
 		cmd := exec.CommandContext(ctx, "sh", "-c", line)
 		cmd.Env = []string{"HOME=" + o.o.Dir, "KUBECONFIG=" + filepath.Join(o.o.Dir, "kubeconfig"), "PATH=" + o.o.Dir + ":" + os.Getenv("PATH")}
 		out, err = child.Output(cmd)
-		return err == nil || !kubectlTimeout.MatchString(err.Error())
+		return err
 	})
 	return out, err
 }

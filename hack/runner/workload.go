@@ -83,10 +83,16 @@ func pollSlowly(ctx context.Context, what string, cond func(context.Context) err
 
 // repeatOnTimeout calls request again while it times out, until ctx ends, so request must be idempotent. The build machine's
 // clock is not slowed like an emulated machine's, whose busy server misses the client's timeouts. Other errors return at once.
-func repeatOnTimeout(ctx context.Context, request func(context.Context) error) (err error) {
-	_ = retry.Poll(ctx, 500*time.Millisecond, func(ctx context.Context) bool { // if ctx ends, err has the last timeout
+func repeatOnTimeout(ctx context.Context, request func(context.Context) error) error {
+	return repeatWhile(ctx, 500*time.Millisecond, timedOut, request)
+}
+
+// repeatWhile calls request again while it fails with an error that is retriable, with the pauses of [retry.Poll].
+// It returns the last error of request, also when ctx ends.
+func repeatWhile(ctx context.Context, interval time.Duration, retriable func(error) bool, request func(context.Context) error) (err error) {
+	_ = retry.Poll(ctx, interval, func(ctx context.Context) bool {
 		err = request(ctx)
-		return !timedOut(err)
+		return err == nil || !retriable(err)
 	})
 	return err
 }
