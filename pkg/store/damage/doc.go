@@ -24,6 +24,7 @@
 //	first metadata file short or missing, no log        starts as new                     whole
 //	an older snapshot or replaced segment damaged       does not read it                  whole
 //	first write of a segment lacks its beginning        refuses                           repairable: removed
+//	first write of a metadata file left zeros           refuses                           repairable: removed
 //	open segment full but for 8 bytes                   refuses                           repairable: cut
 //	truncation cut short: a segment and its beginning   refuses, or not                   repairable: the copy is removed
 //	closed segment: any bit, any length, missing        refuses                           damaged
@@ -35,6 +36,7 @@
 //	last closed segment missing, open ones follow       SHIFTS the later entries          damaged, by mark, terms or snapshot
 //	closed segments end before the snapshot             refuses, or FORGETS what followed damaged
 //	a metadata file short or missing                    FORGETS term and vote             damaged
+//	a later write of a metadata file reads as zeros     refuses                           damaged
 //	metadata: version, term or vote changed             may FORGET them                   damaged, unless term or vote only rose
 //	file or directory unreadable                        refuses                           damaged
 //	a name of 128 bytes or more                         aborts                            damaged

@@ -190,6 +190,10 @@ func TestInspect(t *testing.T) {
 		{"metadata missing", map[string][]byte{"metadata1": nil, "metadata2": nil}, Damaged, "metadata1", "vote twice"},
 		{"older metadata missing", map[string][]byte{"metadata2": nil}, Damaged, "metadata2", "vote twice"},
 		{"newer metadata short", map[string][]byte{"metadata1": meta(3, 2, 3)[:31]}, Damaged, "metadata1", "vote twice"},
+		{"newer metadata zeros", map[string][]byte{"metadata1": make([]byte, metadataSize)}, Damaged, "metadata1", "vote twice"},
+		{"older metadata zeros", map[string][]byte{"metadata2": make([]byte, metadataSize)}, Damaged, "metadata2", "vote twice"},
+		{"only metadata zeros", map[string][]byte{"metadata1": make([]byte, metadataSize), "metadata2": nil}, Damaged, "metadata1", "beside a log"},
+		{"metadata zeros behind the entries", map[string][]byte{"metadata1": meta(1, 1, 0), "metadata2": make([]byte, metadataSize)}, Damaged, "metadata1", "gone back"},
 		{"metadata in the other's file", map[string][]byte{"metadata1": meta(4, 2, 3)}, Damaged, "metadata1", "belong"},
 		{"vote taken back", map[string][]byte{"metadata1": meta(3, 2, 0)}, Damaged, "metadata1", "takes back"},
 		{"term taken back", map[string][]byte{"metadata1": meta(3, 1, 3)}, Damaged, "metadata1", "follows term"},
@@ -256,6 +260,8 @@ func TestRepair(t *testing.T) {
 		"first write":  base(map[string][]byte{"open-1": padded(change(commands(1, 2), 0, make([]byte, sector)...))}),
 		"full segment": base(map[string][]byte{"open-1": append(encode(format(), entry{2, entryCommand, segmentSize - 8 - formatSize - 32}), make([]byte, 8)...)}),
 		"truncation":   base(map[string][]byte{"0000000000000002-0000000000000004": commands(3, 2), "0000000000000002-0000000000000003": commands(2, 2)}),
+		"metadata1":    {identityFile: []byte(identity1), "metadata1": make([]byte, metadataSize)},
+		"metadata2":    {identityFile: []byte(identity1), "metadata1": meta(1, 1, 0), "metadata2": make([]byte, metadataSize), closed1: config()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := inspect(t, files)

@@ -16,13 +16,17 @@ var metadataNames = [2]string{"metadata1", "metadata2"}
 
 type metadata struct{ version, term, vote uint64 }
 
-// absent says that the file is missing or short. dqlite then goes on as if it had never been written.
+// absent says that the file is missing, short or all zeros. dqlite takes the first two as never written, and refuses the third.
 func (m metadata) absent() bool { return m.version == 0 }
 
-// parseMetadata reads the content of metadata file n (0 or 1). It returns an error if dqlite refuses the file.
+// zeroFilled reports whether a metadata file has its size but no content. dqlite creates these files in place, and a power cut
+// can store the size of a new file without its data.
+func zeroFilled(data []byte) bool { return len(data) == metadataSize && zeros(data) }
+
+// parseMetadata reads the content of metadata file n (0 or 1). It returns an error for content that dqlite never writes.
 func parseMetadata(n int, data []byte) (metadata, error) {
 	switch {
-	case len(data) < metadataSize:
+	case len(data) < metadataSize, zeroFilled(data):
 		return metadata{}, nil
 	case len(data) > metadataSize:
 		return metadata{}, fmt.Errorf("%d bytes instead of %d", len(data), metadataSize)
@@ -47,6 +51,7 @@ func parseMetadata(n int, data []byte) (metadata, error) {
 // metadata reads both files.
 func (in *inspection) metadata() {
 	var m [2]metadata
+	var unfinished []string
 	for n, name := range metadataNames {
 		data, err := in.read(name, metadataSize+1)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -59,6 +64,9 @@ func (in *inspection) metadata() {
 			in.damaged(name, "%v: the term and the vote of this member are in doubt", err)
 			return
 		}
+		if zeroFilled(data) {
+			unfinished = append(unfinished, name)
+		}
 	}
 	newer := m[0]
 	if m[1].version > newer.version {
@@ -67,6 +75,10 @@ func (in *inspection) metadata() {
 	in.report.Term, in.report.Vote, in.version = newer.term, newer.vote, newer.version
 	if file, text := checkMetadata(m, in.hasData); text != "" {
 		in.damaged(file, "%s: dqlite would start with an older term and vote, and could vote twice in a term", text)
+		return
+	}
+	for _, name := range unfinished {
+		in.add(&Finding{State: Repairable, File: name, Text: "the first write of the file did not finish; dqlite does not start with it"})
 	}
 }
 
@@ -74,15 +86,15 @@ func (in *inspection) metadata() {
 func checkMetadata(m [2]metadata, hasData bool) (file, text string) {
 	switch {
 	case m[0].absent() && m[1].absent() && hasData:
-		return metadataNames[0], "both metadata files are missing or short beside a log"
+		return metadataNames[0], "both metadata files are missing, short or zeros beside a log"
 	case m[0].absent() && m[1].absent():
 		return "", ""
 	case m[0].absent():
-		return metadataNames[0], "missing or short, though metadata2 is written after it"
+		return metadataNames[0], "missing, short or zeros, though metadata2 is written after it"
 	case m[1].absent() && m[0].version == 1:
 		return "", ""
 	case m[1].absent():
-		return metadataNames[1], fmt.Sprintf("missing or short, though metadata1 is version %d", m[0].version)
+		return metadataNames[1], fmt.Sprintf("missing, short or zeros, though metadata1 is version %d", m[0].version)
 	}
 	older, newer, file := m[0], m[1], metadataNames[1]
 	if older.version > newer.version {
