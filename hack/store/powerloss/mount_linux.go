@@ -66,6 +66,7 @@ func Start(backing, mount string) (*Recorder, error) {
 	data.RootNode = top
 	server, err := fuse.NewServer(&counter{fusefs.NewNodeFS(top, &fusefs.Options{}), log}, mount, &fuse.MountOptions{
 		DirectMountStrict: true, FsName: "powerloss", Name: "powerloss", MaxWrite: maxWrite, DisableXAttrs: true,
+		DisableSplice: true, // a read of maxWrite bytes fits in no pipe, and go-fuse would log each one
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mount %s at %s: %w", backing, mount, err)
