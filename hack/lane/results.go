@@ -166,19 +166,37 @@ var reported = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
 // failLines is how many messages of a failed test the summary repeats.
 const failLines = 5
 
-// failReason returns the first lines of the last messages of a test, and its first data race. The summary repeats them, because CI
-// may keep only the end of a log.
+// failReason returns the last messages of a test, each shortened to one line, and its first data race. The summary repeats them,
+// because CI may keep only the end of a log.
 func failReason(output *bytes.Buffer) string {
 	if output == nil {
 		return ""
 	}
-	var messages []string
-	for line := range strings.Lines(output.String()) {
-		if reported.MatchString(line) {
-			messages = append(messages, "    "+shorten(strings.TrimSpace(line))+"\n")
+	all := messages(output.String())
+	var reason strings.Builder
+	for _, lines := range all[max(0, len(all)-failLines):] {
+		fmt.Fprintf(&reason, "    %s\n", shorten(strings.Join(lines, " | ")))
+	}
+	return reason.String() + raceReason(output.String())
+}
+
+// continued is how package testing indents the lines of a message after the first.
+const continued = "        "
+
+// messages returns the lines of each message that a test logged, without their indentation.
+func messages(output string) (all [][]string) {
+	inMessage := false
+	for line := range strings.Lines(output) {
+		switch text := strings.TrimSpace(line); {
+		case reported.MatchString(line):
+			all, inMessage = append(all, []string{text}), true
+		case inMessage && strings.HasPrefix(line, continued):
+			all[len(all)-1] = append(all[len(all)-1], text)
+		default:
+			inMessage = false
 		}
 	}
-	return strings.Join(messages[max(0, len(messages)-failLines):], "") + raceReason(output.String())
+	return all
 }
 
 // raceFrames is how many calls of each stack of a data race the summary repeats.

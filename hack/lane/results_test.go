@@ -71,6 +71,24 @@ func TestShortenKeepsTheCause(t *testing.T) {
 	}
 }
 
+func TestFailReasonKeepsTheLaterLinesOfAMessage(t *testing.T) {
+	const output = `=== RUN   TestA
+    a_test.go:34: wait until it answers: context deadline exceeded
+        ssh: handshake failed
+time=2026 msg=starting
+        a line of the program
+    a_test.go:50: the console's end:
+        Kernel panic
+--- FAIL: TestA (1.00s)
+`
+	const want = `    a_test.go:34: wait until it answers: context deadline exceeded | ssh: handshake failed
+    a_test.go:50: the console's end: | Kernel panic
+`
+	if diff := cmp.Diff(want, failReason(bytes.NewBufferString(output))); diff != "" {
+		t.Errorf("failReason() (-want +got):\n%s", diff)
+	}
+}
+
 func TestFailReasonKeepsADataRace(t *testing.T) {
 	const output = `=== RUN   TestA
 ==================
