@@ -69,6 +69,27 @@ func (s *Shell) checkHostKey(_ string, _ net.Addr, key ssh.PublicKey) error {
 	return nil
 }
 
+// loginLimit bounds the SSH handshake. QEMU accepts a connection in the place of its guest, and keeps it open if the guest
+// is reset, so a client that waits for the server's next packet would wait forever.
+const loginLimit = 3 * time.Minute
+
+// login makes the SSH handshake on conn, within loginLimit. The Timeout of ssh.ClientConfig bounds only ssh.Dial.
+func (s *Shell) login(conn net.Conn) (*ssh.Client, error) {
+	if err := conn.SetDeadline(time.Now().Add(loginLimit)); err != nil {
+		return nil, err
+	}
+	c, channels, requests, err := ssh.NewClientConn(conn, s.addr, &ssh.ClientConfig{
+		User: "root", Auth: []ssh.AuthMethod{ssh.PublicKeys(s.signer)}, HostKeyCallback: s.checkHostKey,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := conn.SetDeadline(time.Time{}); err != nil {
+		return nil, err
+	}
+	return ssh.NewClient(c, channels, requests), nil
+}
+
 // Run runs a command line and returns what it printed on standard output.
 // Its error holds what it printed on standard error.
 func (s *Shell) Run(ctx context.Context, line string) (string, error) {
@@ -80,13 +101,10 @@ func (s *Shell) Run(ctx context.Context, line string) (string, error) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	c, channels, requests, err := ssh.NewClientConn(conn, s.addr, &ssh.ClientConfig{
-		User: "root", Auth: []ssh.AuthMethod{ssh.PublicKeys(s.signer)}, HostKeyCallback: s.checkHostKey, Timeout: 60 * time.Second,
-	})
+	client, err := s.login(conn)
 	if err != nil {
 		return "", fmt.Errorf("ssh %s: %w", s.addr, err)
 	}
-	client := ssh.NewClient(c, channels, requests)
 	defer client.Close()
 	session, err := client.NewSession()
 	if err != nil {
