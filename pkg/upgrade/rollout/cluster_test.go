@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"sigs.k8s.io/yaml"
@@ -275,6 +276,7 @@ func (c *cluster) testRollOut() {
 		end = c.start()
 	}
 	u := c.await("spring", Done, "5/5 done")
+	c.awaitEvent(u, Done)
 	end()
 	if len(u.Status.Nodes) != 5 || u.Status.Nodes[3] != (NodeStatus{Name: "till-1", Role: "agent", Phase: NodeDone, Version: "1.1.0"}) {
 		c.t.Errorf("nodes %+v", u.Status.Nodes)
@@ -293,9 +295,18 @@ func (c *cluster) testRollOut() {
 	if want := fmt.Sprint("spring", "1.1.0", "Done", "5/5 done", "Done: srv-1 srv-2 srv-3 till-1 till-2"); row != want {
 		c.t.Errorf("row %q; want %q", row, want)
 	}
-	events, err := c.admin.CoreV1().Events(metav1.NamespaceDefault).List(c.t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.kind=Upgrade"})
-	if err != nil || !slices.ContainsFunc(events.Items, func(e corev1.Event) bool { return e.Reason == "Done" && e.InvolvedObject.UID == u.UID }) {
-		c.t.Errorf("events %+v, %v", events, err)
+}
+
+// awaitEvent waits for the Event of an Upgrade's phase. The controller writes it after the status, so it must still run.
+func (c *cluster) awaitEvent(u *Upgrade, phase Phase) {
+	c.t.Helper()
+	selector := fmt.Sprintf("involvedObject.kind=Upgrade,involvedObject.uid=%s,reason=%s", u.UID, phase)
+	err := wait.PollUntilContextTimeout(c.t.Context(), 100*time.Millisecond, time.Minute, true, func(ctx context.Context) (bool, error) {
+		events, err := c.admin.CoreV1().Events(metav1.NamespaceDefault).List(ctx, metav1.ListOptions{FieldSelector: selector})
+		return err == nil && len(events.Items) > 0, err
+	})
+	if err != nil {
+		c.t.Errorf("no event with %s: %v", selector, err)
 	}
 }
 
