@@ -222,6 +222,9 @@ func (m *Machine) Quit(ctx context.Context) error {
 // arguments is QEMU's command line.
 func (c Config) arguments(h hardware, dir string, kvm bool) []string {
 	// Translated, Kubernetes fills the default buffer of 1 GiB, and QEMU would translate it again.
+	//
+	// With several threads, QEMU before 8.1 can keep a stale translation of code that the guest patches (its commit deba78709a).
+	// A PC's kernel then dies of "Oops: int3", as seen when init makes the first cgroup. Nothing here works around that yet.
 	accel := "tcg,thread=multi,tb-size=2048"
 	if kvm {
 		accel = "kvm"
