@@ -27,11 +27,11 @@ usage() {
 
 packages=(
 	autoconf automake bc bison build-essential ca-certificates cpio debian-archive-keyring dosfstools dpkg-dev
-	e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev libfaketime liblz4-dev libseccomp-dev libsqlite3-dev
-	libssl-dev libtool libuv1-dev mtools nftables ovmf pkg-config qemu-system-x86 qemu-utils seabios xz-utils zstd
+	e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev liblz4-dev libseccomp-dev libsqlite3-dev
+	libssl-dev libtool libuv1-dev mtools nftables ovmf pkg-config xz-utils zstd
 )
 case " $* " in *" arm"* | *" all "* | " test "*) packages+=( # for ARM
-	bsdextrautils gcc-{aarch64-linux-gnu,arm-linux-gnueabihf} libc6-dev-{arm64,armhf}-cross qemu-{efi-aarch64,system-arm} u-boot-qemu
+	bsdextrautils gcc-{aarch64-linux-gnu,arm-linux-gnueabihf} libc6-dev-{arm64,armhf}-cross qemu-efi-aarch64 u-boot-qemu
 ) ;;& " test "* | " deps all "*) packages+=(cryptsetup-bin swtpm tang) ;; esac
 
 say() { printf '==> %s\n' "$*"; }

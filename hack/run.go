@@ -96,6 +96,11 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	if !o.native {
+		if err := vm.Install(ctx); err != nil {
+			return err
+		}
+	}
 	if o.check {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, o.timeout)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/target"
@@ -72,8 +73,10 @@ func testCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				_, err = b.Image(ctx, false)
-				return err
+				if _, err := b.Image(ctx, false); err != nil {
+					return err
+				}
+				return vm.Install(ctx)
 			}
 			return lane.Run(ctx, o)
 		},

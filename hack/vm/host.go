@@ -71,6 +71,10 @@ func tryKVM(ctx context.Context) (err error) {
 
 // tryGuest boots exitCode.
 func tryGuest(ctx context.Context, accel, cpu string) (err error) {
+	qemu, err := install(ctx)
+	if err != nil {
+		return err
+	}
 	dir, err := os.MkdirTemp("", "cairn-vm-")
 	if err != nil {
 		return err
@@ -82,7 +86,7 @@ func tryGuest(ctx context.Context, accel, cpu string) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, kvmPatience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, program, "-nodefaults", "-no-user-config", "-display", "none", "-machine", "q35",
+	cmd := qemu.command(ctx, program, "-nodefaults", "-no-user-config", "-display", "none", "-machine", "q35",
 		"-m", "64", "-accel", accel, "-cpu", cpu, "-device", "isa-debug-exit,iobase=0xf4,iosize=4",
 		"-drive", "if=none,id=disk,format=raw,readonly=on,file="+disk, "-device", "virtio-blk-pci,drive=disk,bootindex=1")
 	err = cmd.Run()

@@ -2,9 +2,7 @@ package vm
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -16,14 +14,13 @@ import (
 // machine gets done, so that several can be emulated at once on few processors
 // without timeouts that no real machine would see. The zero value is real time.
 type Pace struct {
-	factor  int
-	since   time.Time // when the machines' clocks showed the real time
-	library string
+	factor int
+	since  time.Time // when the machines' clocks showed the real time
 }
 
 // NewPace returns a pace at which factor seconds are one to the machines. By
 // KVM machines are fast and the pace is real time, unless one is of a target
-// that KVM cannot run. The error says what to install.
+// that KVM cannot run. A factor below 1 is an error.
 func NewPace(ctx context.Context, factor int, of ...target.Target) (Pace, error) {
 	if factor < 1 {
 		return Pace{}, fmt.Errorf("pace 1/%d: want a factor of 1 or more", factor)
@@ -31,17 +28,7 @@ func NewPace(ctx context.Context, factor int, of ...target.Target) (Pace, error)
 	if factor == 1 || KVM(ctx) && !slices.ContainsFunc(of, func(t target.Target) bool { return t != target.AMD64 }) {
 		return Pace{}, nil
 	}
-	// Preloaded into QEMU, faketime scales the host's clocks and timeouts. The
-	// guest's processor still counts its cycles in real time, so its kernel
-	// measures it as faster by the factor.
-	found, err := filepath.Glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-	if err != nil {
-		return Pace{}, err
-	}
-	if len(found) == 0 {
-		return Pace{}, errors.New("slow clocks: install libfaketime")
-	}
-	return Pace{factor: factor, since: time.Now(), library: found[0]}, nil
+	return Pace{factor: factor, since: time.Now()}, nil
 }
 
 // At converts a moment to what the machines' clocks show then.
@@ -66,7 +53,7 @@ func (p Pace) String() string {
 	return fmt.Sprintf("clocks at 1/%d of real time", p.factor)
 }
 
-// arguments and environment are QEMU's, of a machine that starts now.
+// arguments are QEMU's, of a machine that starts now.
 func (p Pace) arguments() []string {
 	if p.factor == 0 {
 		return nil
@@ -74,9 +61,11 @@ func (p Pace) arguments() []string {
 	return []string{"-rtc", "base=" + p.At(time.Now()).UTC().Format("2006-01-02T15:04:05")}
 }
 
-func (p Pace) environment() []string {
+// environment is QEMU's, with the path of libfaketime. That library scales the host's clocks and timeouts. The guest's processor still
+// counts its cycles in real time, so its kernel measures it as faster by the factor.
+func (p Pace) environment(library string) []string {
 	if p.factor == 0 {
 		return nil
 	}
-	return []string{"LD_PRELOAD=" + p.library, fmt.Sprintf("FAKETIME=+0 x%g", 1/float64(p.factor))}
+	return []string{"LD_PRELOAD=" + library, fmt.Sprintf("FAKETIME=+0 x%g", 1/float64(p.factor))}
 }

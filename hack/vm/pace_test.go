@@ -8,7 +8,7 @@ import (
 
 func TestPace(t *testing.T) {
 	since := time.Date(2026, 11, 22, 3, 0, 0, 0, time.UTC)
-	eighth := Pace{factor: 8, since: since, library: "/lib/x.so"}
+	eighth := Pace{factor: 8, since: since}
 	for _, tt := range []struct {
 		pace Pace
 		real time.Duration
@@ -21,8 +21,9 @@ func TestPace(t *testing.T) {
 			t.Errorf("%v: %v is %v to the machines; want %v and back", tt.pace, tt.real, got, tt.want)
 		}
 	}
-	if want := []string{"LD_PRELOAD=/lib/x.so", "FAKETIME=+0 x0.125"}; !slices.Equal(eighth.environment(), want) {
-		t.Errorf("environment %q; want %q", eighth.environment(), want)
+	got := eighth.environment("/lib/x.so")
+	if want := []string{"LD_PRELOAD=/lib/x.so", "FAKETIME=+0 x0.125"}; !slices.Equal(got, want) {
+		t.Errorf("environment %q; want %q", got, want)
 	}
 	if p, err := NewPace(t.Context(), 0); err == nil {
 		t.Errorf("a pace of 1/0 is %v; want an error", p)

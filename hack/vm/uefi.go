@@ -12,9 +12,6 @@ import (
 	"path/filepath"
 	"slices"
 	"unicode/utf16"
-
-	"github.com/cairn-os/cairn/pkg/build/cache"
-	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
 // ovmfDir holds the firmware of Debian's package ovmf.
@@ -49,15 +46,7 @@ func (c Config) uefi(state string) ([]string, error) {
 // NewerFirmware returns a value for Config.FirmwareCode: the OVMF of the Debian release that images are made of. On a build machine
 // with that release it is no newer than the usual one.
 func NewerFirmware(ctx context.Context, f Firmware) (string, error) {
-	c, err := cache.Open("")
-	if err != nil {
-		return "", err
-	}
-	archive, err := debian.Open(ctx, c, "amd64")
-	if err != nil {
-		return "", err
-	}
-	tree, _, err := archive.Tree(ctx, "ovmf")
+	tree, err := debianTree(ctx, "ovmf")
 	code, _ := f.ovmf()
 	return filepath.Join(tree, ovmfDir, code), err
 }

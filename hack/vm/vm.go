@@ -85,6 +85,10 @@ type Machine struct {
 // Start starts a machine. It ends when ctx does, or by Kill, Quit or the guest.
 // The error of a QEMU that ends at once comes from Wait.
 func Start(ctx context.Context, c Config) (_ *Machine, err error) {
+	qemu, err := install(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("start machine: %w", err)
+	}
 	dir, err := os.MkdirTemp("", "cairn-vm-")
 	if err != nil {
 		return nil, fmt.Errorf("start machine: %w", err)
@@ -101,12 +105,10 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start machine: %w", err)
 	}
-	m.cmd = exec.CommandContext(ctx, h.program, c.arguments(h, dir, m.KVM)...)
+	m.cmd = qemu.command(ctx, h.program, c.arguments(h, dir, m.KVM)...)
 	m.cmd.Stdin, m.cmd.Stdout, m.cmd.Stderr = c.Input, m.console, &m.stderr
 	m.cmd.WaitDelay = 5 * time.Second // Input may never end
-	if own := c.Pace.environment(); len(own) > 0 {
-		m.cmd.Env = append(os.Environ(), own...)
-	}
+	m.cmd.Env = append(m.cmd.Env, c.Pace.environment(qemu.faketime())...)
 	if c.Wire != nil {
 		end, err := c.Wire.plug()
 		if err != nil {
@@ -126,7 +128,7 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 	m.console.start = m.PowerOn
 	if err := m.cmd.Start(); err != nil {
 		m.tpm.stop()
-		return nil, fmt.Errorf("start machine: %w (run ./build.sh deps all)", err)
+		return nil, fmt.Errorf("start machine: %w", err)
 	}
 	go m.wait()
 	return m, nil
@@ -222,9 +224,6 @@ func (m *Machine) Quit(ctx context.Context) error {
 // arguments is QEMU's command line.
 func (c Config) arguments(h hardware, dir string, kvm bool) []string {
 	// Translated, Kubernetes fills the default buffer of 1 GiB, and QEMU would translate it again.
-	//
-	// With several threads, QEMU before 8.1 can keep a stale translation of code that the guest patches (its commit deba78709a).
-	// A PC's kernel then dies of "Oops: int3", as seen when init makes the first cgroup. Nothing here works around that yet.
 	accel := "tcg,thread=multi,tb-size=2048"
 	if kvm {
 		accel = "kvm"
