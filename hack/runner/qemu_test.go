@@ -39,6 +39,9 @@ func newTestVM(t *testing.T, built *image.Output, o VMOptions) *VM {
 	return m
 }
 
+// staleBreakpoint is what Linux prints when QEMU runs an outdated translation of code that Linux has patched.
+var staleBreakpoint = regexp.MustCompile(`Oops: int3`)
+
 func power(t *testing.T, m *VM) {
 	t.Helper()
 	if err := m.Start(t.Context()); err != nil {
@@ -48,6 +51,9 @@ func power(t *testing.T, m *VM) {
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the console's end:\n%s", m.Console().Tail(60))
+		}
+		if l, ok := m.Console().Find(staleBreakpoint); ok && !m.machine.KVM {
+			t.Logf("the kernel crashed, probably by a bug of QEMU (see hack/README.md): %s", l.Text)
 		}
 		if err := m.Kill(); err != nil {
 			t.Error(err)
