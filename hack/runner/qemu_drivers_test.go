@@ -165,11 +165,8 @@ func useDevices(t *testing.T, m *VM, cluster *Cluster, helloTag string) {
 		HostNetwork: true, RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{container},
 		Volumes: []corev1.Volume{{Name: "tools", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/var/lib/tools"}}}},
 	}
+	must(t, cluster.ensurePod(within(t, bootLimit), metav1.NamespaceSystem, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "devices"}, Spec: spec}))
 	pods := cluster.CoreV1().Pods(metav1.NamespaceSystem)
-	must(t, poll(within(t, bootLimit), "the pod is created", func(ctx context.Context) (bool, error) {
-		_, err := pods.Create(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "devices"}, Spec: spec}, metav1.CreateOptions{})
-		return err == nil, err // its service account may be missing yet
-	}))
 	must(t, poll(within(t, 5*time.Minute), "the pod has used the devices", func(ctx context.Context) (bool, error) {
 		log, err := pods.GetLogs("devices", &corev1.PodLogOptions{}).DoRaw(ctx)
 		if pod, err := pods.Get(ctx, "devices", metav1.GetOptions{}); err == nil && pod.Status.Phase == corev1.PodFailed {

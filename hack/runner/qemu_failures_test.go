@@ -125,19 +125,16 @@ func TestVMHealthFaults(t *testing.T) {
 
 // createTill creates a pod that crashes where a release has the mark.
 func (c *Cluster) createTill(ctx context.Context, image string) error {
-	return poll(ctx, "the pod till is created", func(ctx context.Context) (bool, error) {
-		_, err := c.CoreV1().Pods(namespace).Create(ctx, &corev1.Pod{
-			ObjectMeta: metav1.ObjectMeta{Name: "till", Labels: map[string]string{"app": "till"}},
-			Spec: corev1.PodSpec{
-				Containers: []corev1.Container{{
-					Name: "till", Image: image, ImagePullPolicy: corev1.PullNever,
-					Command:      []string{"/bin/busybox", "sh", "-c", "test ! -e /release/pod || exit 1; trap 'exit 0' TERM; while true; do /bin/busybox sleep 1; done"},
-					VolumeMounts: []corev1.VolumeMount{{Name: "release", MountPath: "/release", ReadOnly: true}},
-				}},
-				Volumes: []corev1.Volume{{Name: "release", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: marks}}}},
-			},
-		}, metav1.CreateOptions{})
-		return err == nil, err
+	return c.ensurePod(ctx, namespace, &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{Name: "till", Labels: map[string]string{"app": "till"}},
+		Spec: corev1.PodSpec{
+			Containers: []corev1.Container{{
+				Name: "till", Image: image, ImagePullPolicy: corev1.PullNever,
+				Command:      []string{"/bin/busybox", "sh", "-c", "test ! -e /release/pod || exit 1; trap 'exit 0' TERM; while true; do /bin/busybox sleep 1; done"},
+				VolumeMounts: []corev1.VolumeMount{{Name: "release", MountPath: "/release", ReadOnly: true}},
+			}},
+			Volumes: []corev1.Volume{{Name: "release", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: marks}}}},
+		},
 	})
 }
 

@@ -206,6 +206,15 @@ func (c *Cluster) createPod(ctx context.Context, name, image string) error {
 	})
 }
 
+// ensurePod creates a pod unless it exists. It tries again after any error until ctx ends: a new cluster lacks the pod's service
+// account at first, and a request that timed out may have been carried out.
+func (c *Cluster) ensurePod(ctx context.Context, namespace string, pod *corev1.Pod) error {
+	return poll(ctx, "the pod "+pod.Name+" is created", func(ctx context.Context) (bool, error) {
+		err := createOnce(ctx, c.CoreV1().Pods(namespace), pod)
+		return err == nil, err
+	})
+}
+
 func (c *Cluster) deletePod(ctx context.Context, name string) error {
 	now := int64(0)
 	return applyOnce(ctx, apierrors.IsNotFound, func(ctx context.Context) error {
