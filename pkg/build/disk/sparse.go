@@ -16,8 +16,10 @@ import (
 func Compress(ctx context.Context, tools, in, out string) (err error) {
 	defer progress.FromContext(ctx).Start("disk: compress").Done(&err)
 	// Programs share code that lies far apart. A window of 128 MiB is the largest that zstd unpacks without a flag.
-	// Measured in 2026-12: 117 MB at this level, 129 MB at level 11 in a quarter of the time.
-	cmd := debian.Command(ctx, tools, "usr/bin/zstd", "-19", "--long=27", "--threads=0", "--force", "-o", out+".tmp", in)
+	// Level 19 searches only the last 8 MiB for short matches; this chainLog makes it 32 MiB (zstd(1), "Advanced compression options").
+	// Measured in 2026-12: 165.4 MB instead of 172.5, in about twice the time. Each further thread would need tables of 320 MiB.
+	cmd := debian.Command(ctx, tools, "usr/bin/zstd", "-19", "--long=27", "--zstd=chainLog=26,hashLog=24", "--single-thread",
+		"--force", "-o", out+".tmp", in)
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("compress %s: %w: %s", in, err, text)
 	}
