@@ -167,7 +167,9 @@ type stolenPC struct {
 func TestVMEncryption(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, encryptionAreas...)
-	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot}, "token: "+plantedToken+", encryption: {tpm: true}")
+	pace, err := vm.NewPace(t.Context(), busyPace)
+	must(t, err)
+	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot, Pace: pace}, "token: "+plantedToken+", encryption: {tpm: true}")
 	// An editor has left an earlier seed in the free space.
 	must(t, imagefile.Seed(m.Disk(), disk.Files{"old.txt": []byte(plantedToken)}))
 	must(t, imagefile.EditFAT(m.Disk(), partition.System, func(fs *fat32.FileSystem) error { return fs.Remove("seed/old.txt") }))
