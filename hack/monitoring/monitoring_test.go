@@ -12,7 +12,7 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
@@ -177,13 +177,7 @@ func promtool(t *testing.T) func(args ...string) {
 	if _, err := exec.LookPath("apt-get"); err != nil && os.Getenv("CI") == "" {
 		t.Skip("needs apt-get to fetch promtool")
 	}
-	c, err := cache.Open("")
-	must(t, err)
-	arch, err := debian.MachineArch()
-	must(t, err)
-	archive, err := debian.Open(t.Context(), c, arch)
-	must(t, err)
-	tree, _, err := archive.Tree(t.Context(), "promtool")
+	tree, err := thirdparty.DebianTree(t.Context(), "promtool")
 	must(t, err)
 	return func(args ...string) {
 		t.Helper()

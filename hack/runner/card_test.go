@@ -16,7 +16,6 @@ import (
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/disk"
@@ -138,12 +137,7 @@ func TestBoardCard(t *testing.T) {
 // slotTree returns the device tree for a model from a slot's file of device trees.
 func slotTree(t *testing.T, trees, model string) string {
 	t.Helper()
-	c, err := cache.Open("")
-	must(t, err)
-	archive, err := debian.Open(t.Context(), c, target.AMD64.Debian)
-	must(t, err)
-	tools, _, err := archive.Tree(t.Context(), disk.DeviceTreePackages...)
-	must(t, err)
+	tools := debianTree(t, disk.DeviceTreePackages...)
 	tree, err := child.Output(debian.Command(t.Context(), tools, "usr/bin/unsquashfs", "-cat", trees, "model/"+model))
 	must(t, err)
 	return tree

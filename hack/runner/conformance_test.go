@@ -5,7 +5,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -15,7 +14,6 @@ import (
 	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/child"
-	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
 // TestConformance runs Kubernetes' conformance tests against a server and an agent with the default settings but for Traefik, and
@@ -83,9 +81,7 @@ func newWorkspace(t *testing.T, name string, modules ...string) *thirdparty.Work
 func buildSuite(t *testing.T) (suite *conformance.Suite, mirror string) {
 	suite, err := conformance.Build(t.Context(), newWorkspace(t, "conformance"))
 	must(t, err)
-	c, err := cache.Open("")
-	must(t, err)
-	archive, err := debian.Open(t.Context(), c, runtime.GOARCH)
+	archive, err := thirdparty.DebianArchive(t.Context())
 	must(t, err)
 	images, err := suite.Images(t.Context(), archive, filepath.Join(builtImage(t).Tree, "usr/share/cairn/images/pause.tar"))
 	must(t, err)

@@ -15,10 +15,6 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
-
-	"github.com/cairn-os/cairn/pkg/build/cache"
-	"github.com/cairn-os/cairn/pkg/build/debian"
-	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 const postgresTag = "cairn.local/postgres:17"
@@ -26,13 +22,8 @@ const postgresTag = "cairn.local/postgres:17"
 // postgresImage returns a container image with Debian's PostgreSQL, as "docker save" writes it.
 func postgresImage(t *testing.T) []byte {
 	t.Helper()
-	c, err := cache.Open("")
-	must(t, err)
-	archive, err := debian.Open(t.Context(), c, target.AMD64.Debian)
-	must(t, err)
-	tree, _, err := archive.Tree(t.Context(), "postgresql-17", "dash",
+	tree := debianTree(t, "postgresql-17", "dash",
 		"postgresql-common-", "postgresql-client-common-", "libllvm19-", "locales-", "locales-all-", "debconf-", "ssl-cert-")
-	must(t, err)
 	var layer bytes.Buffer
 	w := tar.NewWriter(&layer)
 	must(t, w.AddFS(os.DirFS(tree)))

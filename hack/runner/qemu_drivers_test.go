@@ -20,7 +20,6 @@ import (
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/progress"
@@ -114,12 +113,7 @@ func TestVMAllDrivers(t *testing.T) {
 // xfsDisk returns the path of a disk with an empty XFS.
 func xfsDisk(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	c, err := cache.Open("")
-	must(t, err)
-	archive, err := debian.Open(ctx, c, "amd64")
-	must(t, err)
-	tools, _, err := archive.Tree(ctx, "xfsprogs")
-	must(t, err)
+	tools := debianTree(t, "xfsprogs")
 	path := filepath.Join(t.TempDir(), "xfs.img")
 	if out, err := debian.Command(ctx, tools, "usr/sbin/mkfs.xfs", "-L", "video", "-d", "file,size=300m,name="+path).CombinedOutput(); err != nil {
 		t.Fatalf("mkfs.xfs: %v\n%s", err, out)

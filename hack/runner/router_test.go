@@ -15,23 +15,14 @@ import (
 
 	"github.com/cairn-os/cairn/hack/netspace"
 	"github.com/cairn-os/cairn/hack/nodens"
-	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
-
-func debianArchive(t *testing.T) *debian.Archive {
-	t.Helper()
-	c, err := cache.Open("")
-	must(t, err)
-	archive, err := debian.Open(t.Context(), c, "amd64")
-	must(t, err)
-	return archive
-}
 
 // debianTree returns a folder with Debian's packages and those that they need.
 func debianTree(t *testing.T, packages ...string) string {
 	t.Helper()
-	tree, _, err := debianArchive(t).Tree(t.Context(), packages...)
+	tree, err := thirdparty.DebianTree(t.Context(), packages...)
 	must(t, err)
 	return tree
 }
@@ -39,7 +30,9 @@ func debianTree(t *testing.T, packages ...string) string {
 // debianFiles returns a folder with Debian's packages alone.
 func debianFiles(t *testing.T, packages ...string) string {
 	t.Helper()
-	archive, dir := debianArchive(t), t.TempDir()
+	archive, err := thirdparty.DebianArchive(t.Context())
+	must(t, err)
+	dir := t.TempDir()
 	named, err := archive.Named(t.Context(), packages...)
 	must(t, err)
 	debs, err := archive.Fetch(t.Context(), named)

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
@@ -41,7 +41,7 @@ func install(ctx context.Context) (*installation, error) {
 	if installed.qemu != nil {
 		return installed.qemu, nil
 	}
-	root, err := debianTree(ctx, qemuPackages...)
+	root, err := thirdparty.DebianTree(ctx, qemuPackages...)
 	if err != nil {
 		return nil, fmt.Errorf("install QEMU: %w", err)
 	}
@@ -51,24 +51,6 @@ func install(ctx context.Context) (*installation, error) {
 	}
 	installed.qemu = &installation{root: root, libraries: filepath.Dir(modules[0])}
 	return installed.qemu, nil
-}
-
-// debianTree returns a folder of the build cache with Debian's packages for the build machine, and all that they depend on.
-func debianTree(ctx context.Context, packages ...string) (string, error) {
-	arch, err := debian.MachineArch()
-	if err != nil {
-		return "", err
-	}
-	c, err := cache.Open("")
-	if err != nil {
-		return "", err
-	}
-	archive, err := debian.Open(ctx, c, arch)
-	if err != nil {
-		return "", err
-	}
-	tree, _, err := archive.Tree(ctx, packages...)
-	return tree, err
 }
 
 // command prepares one of QEMU's programs, such as "qemu-system-arm", to run with the installation's own modules and ROMs.

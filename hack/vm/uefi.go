@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"unicode/utf16"
+
+	"github.com/cairn-os/cairn/hack/thirdparty"
 )
 
 // ovmfDir holds the firmware of Debian's package ovmf.
@@ -46,7 +48,7 @@ func (c Config) uefi(state string) ([]string, error) {
 // NewerFirmware returns a value for Config.FirmwareCode: the OVMF of the Debian release that images are made of. On a build machine
 // with that release it is no newer than the usual one.
 func NewerFirmware(ctx context.Context, f Firmware) (string, error) {
-	tree, err := debianTree(ctx, "ovmf")
+	tree, err := thirdparty.DebianTree(ctx, "ovmf")
 	code, _ := f.ovmf()
 	return filepath.Join(tree, ovmfDir, code), err
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/sysctl"
@@ -16,16 +16,7 @@ import (
 
 // routerTree returns a tree with Debian's radvd and dnsmasq. It needs the network of the host.
 func routerTree(ctx context.Context) (string, error) {
-	c, err := cache.Open("")
-	if err != nil {
-		return "", err
-	}
-	archive, err := debian.Open(ctx, c, "amd64")
-	if err != nil {
-		return "", err
-	}
-	tree, _, err := archive.Tree(ctx, "radvd", "dnsmasq-base", "adduser-", "passwd-")
-	return tree, err
+	return thirdparty.DebianTree(ctx, "radvd", "dnsmasq-base", "adduser-", "passwd-")
 }
 
 // route runs a program of routerTree at the far end, with the path of a file that holds text as its last argument.

@@ -15,8 +15,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/pkg/build/cache"
-	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 )
 
 // password is the database user's, in both databases. It needs escaping in a
@@ -85,19 +84,7 @@ func (p product) serve(t *testing.T) *database {
 			t.Skipf("cannot unpack and start a database server here: %v", err)
 		}
 	}
-	c, err := cache.Open("")
-	if err != nil {
-		t.Fatal(err)
-	}
-	arch, err := debian.MachineArch()
-	if err != nil {
-		t.Fatal(err)
-	}
-	a, err := debian.Open(t.Context(), c, arch)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tree, _, err := a.Tree(t.Context(), p.packages...)
+	tree, err := thirdparty.DebianTree(t.Context(), p.packages...)
 	if err != nil {
 		t.Fatal(err)
 	}
