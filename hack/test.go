@@ -73,10 +73,13 @@ func testCommand() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if _, err := b.Image(ctx, false); err != nil {
+				_, err = b.Image(ctx, false)
+				return err
+			}
+			if slices.ContainsFunc(o.Lanes, lane.StartsQEMU) {
+				if err := vm.Install(ctx); err != nil {
 					return err
 				}
-				return vm.Install(ctx)
 			}
 			return lane.Run(ctx, o)
 		},

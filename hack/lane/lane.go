@@ -45,6 +45,11 @@ var Apart = []string{"chaos", "sweep", "conformance", "arm64", "armv7", "mixed",
 // Default lists the lanes of a run that names none.
 var Default = append(slices.Clone(Names), "arm64")
 
+// StartsQEMU reports whether the tests of a lane start machines in QEMU.
+func StartsQEMU(lane string) bool {
+	return slices.Contains([]string{"vm", "sweep", "arm64", "armv7", "mixed"}, lane)
+}
+
 // longVariable and changedVariable tell Long whether to skip.
 const (
 	longVariable    = "CAIRN_LONG"    // 1: nothing is too long
