@@ -3,6 +3,7 @@ package vm
 import (
 	"context"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
@@ -49,8 +50,13 @@ func install(ctx context.Context) (*installation, error) {
 	if len(modules) == 0 {
 		return nil, fmt.Errorf("install QEMU: %s has no folder with its modules", root)
 	}
-	installed.qemu = &installation{root: root, libraries: filepath.Dir(modules[0])}
-	return installed.qemu, nil
+	q := &installation{root: root, libraries: filepath.Dir(modules[0])}
+	// The dynamic linker only warns of a missing LD_PRELOAD, and the clocks would run at real time.
+	if _, err := os.Stat(q.faketime()); err != nil {
+		return nil, fmt.Errorf("install QEMU: %w", err)
+	}
+	installed.qemu = q
+	return q, nil
 }
 
 // command prepares one of QEMU's programs, such as "qemu-system-arm", to run with the installation's own modules and ROMs.
