@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
@@ -176,7 +177,10 @@ func TestVMConfig(t *testing.T) {
 		expect(t, m, `42 0`)
 		prints(t, m, "cat /run/order /etc/motd /proc/sys/kernel/kptr_restrict /etc/environment; cairnctl status || true",
 			`(?s)^init\nboot\nrun\ntill 7\n1\nhttp_proxy="http://192.0.2.9:3128".*agent.*192\.0\.2\.123`)
-		_, err := ssh.Dial("tcp", m.shell.addr, &ssh.ClientConfig{User: "root", Auth: []ssh.AuthMethod{ssh.Password("example")}, HostKeyCallback: ssh.InsecureIgnoreHostKey()})
+		conn, err := net.Dial("tcp", m.shell.addr)
+		must(t, err)
+		defer conn.Close()
+		_, err = m.shell.login(conn, ssh.Password("example"))
 		if err == nil || !strings.Contains(err.Error(), "unable to authenticate") {
 			t.Errorf("ssh with the password: %v; want a refusal", err)
 		}

@@ -74,12 +74,12 @@ func (s *Shell) checkHostKey(_ string, _ net.Addr, key ssh.PublicKey) error {
 const loginLimit = 3 * time.Minute
 
 // login makes the SSH handshake on conn, within loginLimit. The Timeout of ssh.ClientConfig bounds only ssh.Dial.
-func (s *Shell) login(conn net.Conn) (*ssh.Client, error) {
+func (s *Shell) login(conn net.Conn, auth ssh.AuthMethod) (*ssh.Client, error) {
 	if err := conn.SetDeadline(time.Now().Add(loginLimit)); err != nil {
 		return nil, err
 	}
 	c, channels, requests, err := ssh.NewClientConn(conn, s.addr, &ssh.ClientConfig{
-		User: "root", Auth: []ssh.AuthMethod{ssh.PublicKeys(s.signer)}, HostKeyCallback: s.checkHostKey,
+		User: "root", Auth: []ssh.AuthMethod{auth}, HostKeyCallback: s.checkHostKey,
 	})
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (s *Shell) Run(ctx context.Context, line string) (string, error) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
-	client, err := s.login(conn)
+	client, err := s.login(conn, ssh.PublicKeys(s.signer))
 	if err != nil {
 		return "", fmt.Errorf("ssh %s: %w", s.addr, err)
 	}

@@ -7,6 +7,8 @@ import (
 	"os"
 	"testing"
 	"testing/synctest"
+
+	"golang.org/x/crypto/ssh"
 )
 
 func TestLoginGivesUpOnASilentServer(t *testing.T) {
@@ -14,7 +16,7 @@ func TestLoginGivesUpOnASilentServer(t *testing.T) {
 		conn, server := net.Pipe()
 		defer conn.Close()
 		go func() { _, _ = io.Copy(io.Discard, server) }() // ends with conn
-		if _, err := new(Shell).login(conn); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := new(Shell).login(conn, ssh.Password("")); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("login() = %v; want a timeout", err)
 		}
 	})
