@@ -255,13 +255,13 @@ func deploySpread(ctx context.Context, t *testing.T, c *Cluster, name string, re
 			}},
 		}},
 	}}
-	if _, err := c.AppsV1().Deployments(namespace).Create(ctx, deployment, metav1.CreateOptions{}); err != nil {
+	if err := createNew(ctx, c.AppsV1().Deployments(namespace), deployment); err != nil {
 		t.Fatal(err)
 	}
 	service := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.ServiceSpec{
 		Selector: labels, Ports: []corev1.ServicePort{{Port: 80, TargetPort: intstr.FromInt32(8080)}},
 	}}
-	if _, err := c.CoreV1().Services(namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
+	if err := createNew(ctx, c.CoreV1().Services(namespace), service); err != nil {
 		t.Fatal(err)
 	}
 }

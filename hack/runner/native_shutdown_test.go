@@ -1,7 +1,6 @@
 package runner
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"testing"
@@ -42,12 +41,7 @@ func startLastWords(t *testing.T, c *Cluster, built *image.Output) *corev1.Pod {
 	if _, err := c.CoreV1().Namespaces().Patch(ctx, namespace, types.MergePatchType, label, metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if err := poll(ctx, "the pod is created", func(ctx context.Context) (bool, error) {
-		_, err := c.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{})
-		return err == nil, err
-	}); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.addPod(ctx, namespace, pod))
 	ready, err := c.WaitPod(ctx, lastWords)
 	if err != nil {
 		t.Fatal(err)

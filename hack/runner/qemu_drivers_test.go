@@ -159,7 +159,7 @@ func useDevices(t *testing.T, m *VM, cluster *Cluster, helloTag string) {
 		HostNetwork: true, RestartPolicy: corev1.RestartPolicyNever, Containers: []corev1.Container{container},
 		Volumes: []corev1.Volume{{Name: "tools", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/var/lib/tools"}}}},
 	}
-	must(t, cluster.ensurePod(within(t, bootLimit), metav1.NamespaceSystem, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "devices"}, Spec: spec}))
+	must(t, cluster.addPod(within(t, bootLimit), metav1.NamespaceSystem, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "devices"}, Spec: spec}))
 	pods := cluster.CoreV1().Pods(metav1.NamespaceSystem)
 	must(t, poll(within(t, 5*time.Minute), "the pod has used the devices", func(ctx context.Context) (bool, error) {
 		log, err := pods.GetLogs("devices", &corev1.PodLogOptions{}).DoRaw(ctx)

@@ -125,7 +125,7 @@ func TestVMHealthFaults(t *testing.T) {
 
 // createTill creates a pod that crashes where a release has the mark.
 func (c *Cluster) createTill(ctx context.Context, image string) error {
-	return c.ensurePod(ctx, namespace, &corev1.Pod{
+	return c.addPod(ctx, namespace, &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: "till", Labels: map[string]string{"app": "till"}},
 		Spec: corev1.PodSpec{
 			Containers: []corev1.Container{{

@@ -73,7 +73,7 @@ func (s *shopMachine) testForks(t *testing.T) {
 			Command: []string{"/bin/busybox", "sh", "-c", "while /bin/busybox sleep 3600 & do :; done; /bin/busybox sleep 3600"},
 		}}},
 	}
-	if err := s.cluster.ensurePod(within(t, bootLimit), namespace, pod); err != nil {
+	if err := s.cluster.addPod(within(t, bootLimit), namespace, pod); err != nil {
 		t.Fatal(err)
 	}
 	if err := poll(within(t, bootLimit), "the pod has as many processes as it may", func(ctx context.Context) (bool, error) {

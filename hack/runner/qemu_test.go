@@ -200,18 +200,25 @@ func (c *Cluster) createPod(ctx context.Context, name, image string) error {
 			Name: "hello", Image: image, ImagePullPolicy: corev1.PullNever,
 		}}},
 	}
-	return applyOnce(ctx, apierrors.IsAlreadyExists, func(ctx context.Context) error {
-		_, err := c.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{})
-		return err
-	})
+	return c.addPod(ctx, namespace, pod)
 }
 
-// ensurePod creates a pod unless it exists. It tries again after any error until ctx ends: a new cluster lacks the pod's service
-// account at first, and a request that timed out may have been carried out.
-func (c *Cluster) ensurePod(ctx context.Context, namespace string, pod *corev1.Pod) error {
-	return poll(ctx, "the pod "+pod.Name+" is created", func(ctx context.Context) (bool, error) {
-		err := createOnce(ctx, c.CoreV1().Pods(namespace), pod)
+// addPod creates a pod that must not exist yet. It waits for the default service account, which a new cluster lacks at first.
+func (c *Cluster) addPod(ctx context.Context, namespace string, pod *corev1.Pod) error {
+	if err := poll(ctx, namespace+" has its service account", func(ctx context.Context) (bool, error) {
+		_, err := c.CoreV1().ServiceAccounts(namespace).Get(ctx, "default", metav1.GetOptions{})
 		return err == nil, err
+	}); err != nil {
+		return err
+	}
+	return createNew(ctx, c.CoreV1().Pods(namespace), pod)
+}
+
+// createNew creates an object that must not exist yet, and tries again after a timeout.
+func createNew[T metav1.Object](ctx context.Context, objects resource[T], object T) error {
+	return applyOnce(ctx, apierrors.IsAlreadyExists, func(ctx context.Context) error {
+		_, err := objects.Create(ctx, object, metav1.CreateOptions{})
+		return err
 	})
 }
 

@@ -105,10 +105,10 @@ func (s servers) testRollOut(ctx context.Context, t *testing.T, m Machine, versi
 	t.Helper()
 	deploySpread(ctx, t, s.all[0], "budget", 4)
 	three := intstr.FromInt32(3)
-	_, err := s.all[0].PolicyV1().PodDisruptionBudgets(namespace).Create(ctx, &policyv1.PodDisruptionBudget{
+	err := createNew(ctx, s.all[0].PolicyV1().PodDisruptionBudgets(namespace), &policyv1.PodDisruptionBudget{
 		ObjectMeta: metav1.ObjectMeta{Name: "budget"},
 		Spec:       policyv1.PodDisruptionBudgetSpec{MinAvailable: &three, Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "budget"}}},
-	}, metav1.CreateOptions{})
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
