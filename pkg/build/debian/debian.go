@@ -52,7 +52,7 @@ func Open(ctx context.Context, c *cache.Cache, arch string) (*Archive, error) {
 	if err := a.configure(ctx); err != nil {
 		return nil, fmt.Errorf("open debian archive for %s: %w", arch, err)
 	}
-	if err := a.update(ctx, maxAge); err != nil {
+	if err := a.update(ctx); err != nil {
 		return nil, fmt.Errorf("open debian archive for %s: %w", arch, err)
 	}
 	return a, nil
@@ -60,9 +60,6 @@ func Open(ctx context.Context, c *cache.Cache, arch string) (*Archive, error) {
 
 // Arch is the archive's Debian architecture.
 func (a *Archive) Arch() string { return a.arch }
-
-// Refresh fetches the package lists now.
-func (a *Archive) Refresh(ctx context.Context) error { return a.update(ctx, 0) }
 
 func (a *Archive) path(elem ...string) string {
 	return filepath.Join(append([]string{a.root}, elem...)...)
@@ -149,8 +146,8 @@ func (a *Archive) config() string {
 }
 
 // update fetches the lists unless they were made from the same sources less
-// than age ago.
-func (a *Archive) update(ctx context.Context, age time.Duration) (err error) {
+// than maxAge ago.
+func (a *Archive) update(ctx context.Context) (err error) {
 	unlock, err := cache.Lock(ctx, a.path("update.lock"))
 	if err != nil {
 		return err
@@ -168,7 +165,7 @@ func (a *Archive) update(ctx context.Context, age time.Duration) (err error) {
 			return err
 		}
 		known = bytes.Equal(made, sources)
-		if known && time.Since(info.ModTime()) < age {
+		if known && time.Since(info.ModTime()) < maxAge {
 			return nil
 		}
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -178,7 +175,7 @@ func (a *Archive) update(ctx context.Context, age time.Duration) (err error) {
 	step := p.Start("debian: fetch package lists for " + a.arch)
 	defer step.Done(&err)
 	if _, err := a.run(ctx, "apt-get", "update", "-qq", "-o", "APT::Update::Error-Mode=any"); err != nil {
-		if known && age > 0 && ctx.Err() == nil {
+		if known && ctx.Err() == nil {
 			step.Update(fmt.Sprintf("old lists serve: %v", err))
 			return nil
 		}
