@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -18,7 +19,8 @@ import (
 
 // failingOnce returns a cluster that carries out the first request of a verb, and then answers it with err.
 func failingOnce(verb string, err error) *Cluster {
-	server, failed := fake.NewSimpleClientset(), false
+	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "default"}}
+	server, failed := fake.NewSimpleClientset(account), false
 	server.PrependReactor(verb, "*", func(request clienttesting.Action) (bool, runtime.Object, error) {
 		if failed {
 			return false, nil, nil
