@@ -203,15 +203,19 @@ func (c *Cluster) createPod(ctx context.Context, name, image string) error {
 	return c.addPod(ctx, namespace, pod)
 }
 
-// addPod creates a pod that must not exist yet. It waits for the default service account, which a new cluster lacks at first.
+// addPod creates a pod that must not exist yet. It tries again after other errors until ctx ends: a new cluster lacks the pod's service
+// account at first, and Pod Security admission sees a namespace's new label a moment late.
 func (c *Cluster) addPod(ctx context.Context, namespace string, pod *corev1.Pod) error {
-	if err := poll(ctx, namespace+" has its service account", func(ctx context.Context) (bool, error) {
-		_, err := c.CoreV1().ServiceAccounts(namespace).Get(ctx, "default", metav1.GetOptions{})
+	var exists error
+	err := poll(ctx, "the pod "+pod.Name+" is created", func(ctx context.Context) (bool, error) {
+		err := createNew(ctx, c.CoreV1().Pods(namespace), pod)
+		if apierrors.IsAlreadyExists(err) {
+			exists = err
+			return true, nil
+		}
 		return err == nil, err
-	}); err != nil {
-		return err
-	}
-	return createNew(ctx, c.CoreV1().Pods(namespace), pod)
+	})
+	return cmp.Or(exists, err)
 }
 
 // createNew creates an object that must not exist yet, and tries again after a timeout.

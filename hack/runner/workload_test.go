@@ -9,7 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -19,8 +18,7 @@ import (
 
 // failingOnce returns a cluster that carries out the first request of a verb, and then answers it with err.
 func failingOnce(verb string, err error) *Cluster {
-	account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "default"}}
-	server, failed := fake.NewSimpleClientset(account), false
+	server, failed := fake.NewSimpleClientset(), false
 	server.PrependReactor(verb, "*", func(request clienttesting.Action) (bool, runtime.Object, error) {
 		if failed {
 			return false, nil, nil
@@ -66,4 +64,18 @@ func TestARefusedRequestIsNotRepeated(t *testing.T) {
 	if err := c.DeployHello(t.Context(), "hello:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("error %v, want the refused connection", err)
 	}
+}
+
+func TestAPodWaitsForAdmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server, admitted := fake.NewSimpleClientset(), time.Now().Add(10*time.Second)
+		server.PrependReactor("create", "pods", func(request clienttesting.Action) (bool, runtime.Object, error) {
+			refusal := apierrors.NewForbidden(request.GetResource().GroupResource(), "plug", errors.New("violates PodSecurity"))
+			return time.Now().Before(admitted), nil, refusal
+		})
+		c := &Cluster{server}
+		must(t, c.createPod(within(t, time.Minute), "plug", "hello:1"))
+		_, err := c.CoreV1().Pods(namespace).Get(t.Context(), "plug", metav1.GetOptions{})
+		must(t, err)
+	})
 }
