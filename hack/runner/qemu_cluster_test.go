@@ -354,7 +354,7 @@ func (f *wiredVMs) testServerLost(t *testing.T) {
 	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "after", Labels: map[string]string{"app": "after"}}, Spec: corev1.PodSpec{
 		NodeName: f.agent.Name(), Containers: []corev1.Container{{Name: "after", Image: builtImage(t).HelloTag, ImagePullPolicy: corev1.PullNever}},
 	}}
-	if err := api.addPod(ctx, namespace, pod); err != nil {
+	if err := createNew(ctx, api.CoreV1().Pods(namespace), pod); err != nil {
 		t.Fatal(err)
 	}
 	waitPods(ctx, t, api, "after", 1)

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -113,7 +114,8 @@ func TestVMAllDrivers(t *testing.T) {
 // xfsDisk returns the path of a disk with an empty XFS.
 func xfsDisk(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	tools := debianTree(t, "xfsprogs")
+	tools, err := thirdparty.DebianTree(ctx, "xfsprogs")
+	must(t, err)
 	path := filepath.Join(t.TempDir(), "xfs.img")
 	if out, err := debian.Command(ctx, tools, "usr/sbin/mkfs.xfs", "-L", "video", "-d", "file,size=300m,name="+path).CombinedOutput(); err != nil {
 		t.Fatalf("mkfs.xfs: %v\n%s", err, out)

@@ -200,7 +200,7 @@ func (c *Cluster) createPod(ctx context.Context, name, image string) error {
 			Name: "hello", Image: image, ImagePullPolicy: corev1.PullNever,
 		}}},
 	}
-	return c.addPod(ctx, namespace, pod)
+	return createNew(ctx, c.CoreV1().Pods(namespace), pod)
 }
 
 // addPod creates a pod that must not exist yet. It tries again after other errors until ctx ends: a new cluster lacks the pod's service

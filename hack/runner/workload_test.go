@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -64,6 +65,10 @@ func TestARefusedRequestIsNotRepeated(t *testing.T) {
 	if err := c.DeployHello(t.Context(), "hello:1"); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("error %v, want the refused connection", err)
 	}
+	c = failingOnce("create", &url.Error{Op: "Post", Err: syscall.ECONNREFUSED})
+	if err := c.createPod(t.Context(), "plug", "hello:1"); !errors.Is(err, syscall.ECONNREFUSED) {
+		t.Errorf("creating a pod: error %v, want the refused connection", err)
+	}
 }
 
 func TestAPodWaitsForAdmission(t *testing.T) {
@@ -74,8 +79,12 @@ func TestAPodWaitsForAdmission(t *testing.T) {
 			return time.Now().Before(admitted), nil, refusal
 		})
 		c := &Cluster{server}
-		must(t, c.createPod(within(t, time.Minute), "plug", "hello:1"))
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "plug"}}
+		must(t, c.addPod(within(t, time.Minute), namespace, pod))
 		_, err := c.CoreV1().Pods(namespace).Get(t.Context(), "plug", metav1.GetOptions{})
 		must(t, err)
+		if err := c.addPod(within(t, time.Minute), namespace, pod); !apierrors.IsAlreadyExists(err) {
+			t.Errorf("adding the pod again: error %v, want that it exists", err)
+		}
 	})
 }
