@@ -15,8 +15,8 @@ import (
 // Finder looks for the boot disk. Tests replace its functions.
 type Finder struct {
 	Logf guard.Logf
-	// Scan lists the block devices with their names and GUIDs.
-	Scan func() ([]blockdev.Device, error)
+	// Scan lists the block devices with their names and GUIDs; see [blockdev.ListSettled].
+	Scan func(wanted func(blockdev.Device) bool) ([]blockdev.Device, error)
 	// Repair restores a torn partition table from its backup, if that lists the partition. It reports whether it did.
 	Repair func(disk, partUUID string) (bool, error)
 	// Changed receives when devices may have appeared.
@@ -26,13 +26,13 @@ type Finder struct {
 	Remind time.Duration
 }
 
-// Find waits until the disk with the partition appears, or ctx ends.
+// Find waits until the disk with the partition appears, or ctx ends. The devices include all partitions of that disk.
 func (f *Finder) Find(ctx context.Context, partUUID string) (disk string, devices []blockdev.Device, err error) {
 	tick := time.NewTicker(f.Remind)
 	defer tick.Stop()
 	repaired := map[string]bool{}
 	for {
-		devices, err = f.Scan()
+		devices, err = f.Scan(func(d blockdev.Device) bool { return strings.EqualFold(d.PartUUID, partUUID) })
 		if err != nil {
 			return "", nil, err
 		}
@@ -120,6 +120,6 @@ func Find(ctx context.Context, logf guard.Logf, partUUID string) (string, []bloc
 		})
 		defer func() { stop(); <-done }()
 	}
-	f := Finder{Logf: logf, Scan: blockdev.List, Repair: blockdev.RepairDisk, Changed: changed, Remind: time.Second}
+	f := Finder{Logf: logf, Scan: blockdev.ListSettled, Repair: blockdev.RepairDisk, Changed: changed, Remind: time.Second}
 	return f.Find(ctx, partUUID)
 }

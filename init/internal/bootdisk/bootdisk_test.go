@@ -22,8 +22,11 @@ func finder(states ...[]blockdev.Device) (*Finder, *strings.Builder) {
 	var out strings.Builder
 	n := 0
 	return &Finder{
-		Logf:   func(format string, args ...any) { fmt.Fprintf(&out, format+"\n", args...) },
-		Scan:   func() ([]blockdev.Device, error) { n++; return states[min(n, len(states))-1], nil },
+		Logf: func(format string, args ...any) { fmt.Fprintf(&out, format+"\n", args...) },
+		Scan: func(func(blockdev.Device) bool) ([]blockdev.Device, error) {
+			n++
+			return states[min(n, len(states))-1], nil
+		},
 		Repair: func(string, string) (bool, error) { return false, nil },
 		Remind: time.Millisecond,
 	}, &out
@@ -39,6 +42,21 @@ func TestFindWaits(t *testing.T) {
 		"waiting for the disk with partition AA; disks so far: /dev/vda (2048 MiB)\n"
 	if out.String() != want {
 		t.Errorf("the console said %q; want %q", out, want)
+	}
+}
+
+// A failing disk can keep open(2) waiting for minutes, so no other disk than the boot disk is waited for.
+func TestFindLetsOnlyTheBootDiskSettle(t *testing.T) {
+	other := blockdev.Device{Name: "sda1", Disk: "sda", Number: 1, PartUUID: "bb"}
+	f, _ := finder()
+	f.Scan = func(wanted func(blockdev.Device) bool) ([]blockdev.Device, error) {
+		if !wanted(partition) || wanted(other) {
+			t.Errorf("wanted are vda2: %v, sda1: %v; want only vda2", wanted(partition), wanted(other))
+		}
+		return []blockdev.Device{other, disk, partition}, nil
+	}
+	if got, _, err := f.Find(t.Context(), "AA"); got != "vda" || err != nil {
+		t.Errorf("Find() = %q, %v; want vda", got, err)
 	}
 }
 
@@ -70,7 +88,9 @@ func TestFindRepairs(t *testing.T) {
 	var tried []string
 	f.Repair = func(name, partUUID string) (bool, error) {
 		tried = append(tried, name+" for "+partUUID)
-		f.Scan = func() ([]blockdev.Device, error) { return []blockdev.Device{disk, partition}, nil }
+		f.Scan = func(func(blockdev.Device) bool) ([]blockdev.Device, error) {
+			return []blockdev.Device{disk, partition}, nil
+		}
 		return true, nil
 	}
 	if got, _, err := f.Find(t.Context(), "aa"); got != "vda" || err != nil {

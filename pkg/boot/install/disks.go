@@ -81,7 +81,7 @@ func (s *System) isTarget(device blockdev.Device) bool {
 
 // Disks lists the machine's disks, without the one that the system runs from.
 func (s *System) Disks() ([]Disk, error) {
-	devices, err := blockdev.List()
+	devices, err := blockdev.ListSettled(s.isTarget)
 	if err != nil {
 		return nil, err
 	}

@@ -129,6 +129,36 @@ func List() ([]Device, error) {
 	return Complete(all, ReadDisk), nil
 }
 
+// ListSettled is [List] for callers that may run while a disk appears. The kernel adds a disk's partitions one by one, so List may
+// show only the first of them. Of each disk that has a wanted device, ListSettled returns all partitions. It waits for no other disk.
+func ListSettled(wanted func(Device) bool) ([]Device, error) {
+	return listSettled(List, awaitPartitions, wanted)
+}
+
+func listSettled(list func() ([]Device, error), await func(disk string), wanted func(Device) bool) ([]Device, error) {
+	settled := map[string]bool{}
+	for {
+		all, err := list()
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(all, func(d Device) bool { return wanted(d) && !settled[d.Disk] })
+		if i < 0 {
+			return all, nil
+		}
+		await(all[i].Disk)
+		settled[all[i].Disk] = true
+	}
+}
+
+// awaitPartitions returns once the kernel has added the partitions of a disk, with their files in /dev. It holds the disk's open_mutex
+// meanwhile, for which open(2) waits (Linux, block/partitions/core.c, bdev_disk_changed).
+func awaitPartitions(disk string) {
+	if f, err := os.Open("/dev/" + disk); err == nil { // whoever uses a disk that does not open reports that
+		f.Close()
+	}
+}
+
 // Complete adds names and GUIDs that the kernel does not know. read returns the GPT of a disk. Complete skips disks
 // whose table cannot be read.
 func Complete(all []Device, read func(disk string) (*Table, error)) []Device {

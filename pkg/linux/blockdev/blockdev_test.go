@@ -70,6 +70,31 @@ func TestScan(t *testing.T) {
 	}
 }
 
+// The kernel is in the middle of vda. While ListSettled waits for that, the kernel begins with vdb, which is a copy.
+func TestListSettledReturnsAllPartitions(t *testing.T) {
+	want := []Device{
+		{Name: "sda1", Disk: "sda", Number: 1},
+		{Name: "vda2", Disk: "vda", Number: 2, PartUUID: "aa"},
+		{Name: "vda4", Disk: "vda", Number: 4},
+		{Name: "vdb2", Disk: "vdb", Number: 2, PartUUID: "aa"},
+		{Name: "vdb4", Disk: "vdb", Number: 4},
+	}
+	added := want[:2]
+	addedAfter := map[string][]Device{"vda": want[:4], "vdb": want}
+	var awaited []string
+	got, err := listSettled(
+		func() ([]Device, error) { return added, nil },
+		func(disk string) { added, awaited = addedAfter[disk], append(awaited, disk) },
+		func(d Device) bool { return d.PartUUID == "aa" },
+	)
+	if diff := cmp.Diff(want, got); diff != "" || err != nil {
+		t.Errorf("listSettled: %v (-want +got):\n%s", err, diff)
+	}
+	if diff := cmp.Diff([]string{"vda", "vdb"}, awaited); diff != "" {
+		t.Errorf("disks that it waited for (-want +got):\n%s", diff)
+	}
+}
+
 func TestDiskBelow(t *testing.T) {
 	root := sysfs(t, map[string]string{
 		"pci0/block/vda": "uevent:DEVTYPE=disk", "pci0/block/vda/vda4": "uevent:DEVTYPE=partition,PARTN=4", "virtual/block/dm-0": "uevent:DEVTYPE=disk",
