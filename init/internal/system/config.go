@@ -25,6 +25,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -146,7 +147,7 @@ func wantedInstall(l loaded, disk string) config.Install {
 }
 
 // readDataSources copies the config file of a CD to the data partition, where it stays when the CD is taken out.
-func (m *machine) readDataSources(context.Context) error {
+func (m *machine) readDataSources(ctx context.Context) error {
 	all, _, err := sources.Find("/", m.opt.Line)
 	all = slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == sources.UserData }) // a CD cannot ask for itself
 	if !slices.Contains(config.Salvage(all).Cairn.DataSources, config.DataCD) {
@@ -158,20 +159,54 @@ func (m *machine) readDataSources(context.Context) error {
 		}
 		return nil
 	}
-	drives, _ := filepath.Glob("/dev/sr[0-9]*") // the pattern is right
-	for _, drive := range drives {
-		data, err := readCD(drive)
-		if err != nil {
-			m.log.Printf("cairn.data_sources: %s is skipped: %v", drive, err)
-			continue
-		}
-		if kept, _ := os.ReadFile(sources.UserData); bytes.Equal(kept, data) {
-			return nil
-		}
-		m.log.Printf("cairn.data_sources: the config file of %s is kept as %s", drive, sources.UserData)
-		return atomicfile.Write(sources.UserData, data, 0o600)
+	kept, err := os.ReadFile(sources.UserData)
+	drive, data, err := cdDrives{dev: "/dev", read: readCD, mayBeEmpty: err == nil}.await(ctx)
+	if err != nil {
+		m.log.Printf("cairn.data_sources: %v", err)
+		return nil
 	}
-	return nil
+	if bytes.Equal(kept, data) {
+		return nil
+	}
+	m.log.Printf("cairn.data_sources: the config file of %s is kept as %s", drive, sources.UserData)
+	return atomicfile.Write(sources.UserData, data, 0o600)
+}
+
+var errNoCDDrive = errors.New("this machine has no CD drive")
+
+// cdDrives looks for a config file in the machine's CD drives.
+type cdDrives struct {
+	dev        string // the folder of device files
+	read       func(drive string) ([]byte, error)
+	mayBeEmpty bool // an earlier boot has read the CD, so a drive without one ends the wait
+}
+
+// await is find, and waits up to lateDiskWait for a drive that appears late or is not ready yet.
+func (c cdDrives) await(ctx context.Context) (drive string, data []byte, err error) {
+	ctx, cancel := context.WithTimeout(ctx, lateDiskWait)
+	defer cancel()
+	_ = retry.Poll(ctx, 500*time.Millisecond, func(context.Context) bool { // err tells more than the timeout
+		drive, data, err = c.find()
+		return err == nil || c.mayBeEmpty && !errors.Is(err, errNoCDDrive)
+	})
+	return drive, data, err
+}
+
+// find returns the first drive with a config file, and that file. Its error says why each drive was skipped.
+func (c cdDrives) find() (drive string, data []byte, err error) {
+	drives, _ := filepath.Glob(filepath.Join(c.dev, "sr[0-9]*")) // the pattern is right
+	if len(drives) == 0 {
+		return "", nil, errNoCDDrive
+	}
+	var skipped error
+	for _, drive := range drives {
+		data, err := c.read(drive)
+		if err == nil {
+			return drive, data, nil
+		}
+		skipped = errors.Join(skipped, fmt.Errorf("%s is skipped: %w", drive, err))
+	}
+	return "", nil, skipped
 }
 
 // readCD returns the config file of a CD for cloud-init's NoCloud, for k3OS, or of OpenStack's config drive.

@@ -45,7 +45,7 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 		return err
 	}
 	if _, netbooted := m.opt.Line.Get("cairn.install.cluster_ca"); netbooted {
-		ctx, cancel := context.WithTimeout(ctx, dataDiskWait)
+		ctx, cancel := context.WithTimeout(ctx, lateDiskWait)
 		defer cancel()
 		_ = retry.Poll(ctx, 250*time.Millisecond, func(context.Context) bool { // without one the data are in memory
 			all, _ := blockdev.List()
@@ -77,8 +77,8 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 	return nil
 }
 
-// dataDiskWait is how long a disk on USB or SATA may take to appear.
-const dataDiskWait = 5 * time.Second
+// lateDiskWait is how long a disk or CD drive on USB or SATA may take to appear.
+const lateDiskWait = 5 * time.Second
 
 // isDataDisk reports whether d holds the data of a diskless machine.
 func isDataDisk(d blockdev.Device) bool {
