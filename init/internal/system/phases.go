@@ -89,6 +89,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "ssh keys", Run: m.setUpSSH, Timeout: 2 * time.Minute, Policy: sequence.Report},
 		{Name: "password", Run: password, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "early commands", Run: early, Timeout: commandTimeout, Policy: sequence.Report},
+		{Name: "late devices", Run: m.adoptLateDevices, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "firewall", Run: m.loadFirewall, Timeout: 30 * time.Second, Policy: sequence.Report},
 		{Name: "tang", Run: m.keepTang, Timeout: 5 * time.Minute, Policy: sequence.Report, RunWhen: encrypted},
 		{Name: "wifi", Run: joinWiFi, Timeout: time.Minute, Policy: sequence.Report},
@@ -122,15 +123,24 @@ func (m *machine) loadRelease(context.Context) error {
 // been slow, or be in the root only.
 func (m *machine) armWatchdog(context.Context) error {
 	found, err := m.opt.Watchdog.Arm()
-	switch {
-	case err != nil:
-		return err
-	case !found:
-		m.log.Print("no hardware watchdog: if this machine hangs, a person must restart it")
-	default:
+	if found {
 		m.log.Printf("%v is armed", m.opt.Watchdog)
 	}
-	return nil
+	return err
+}
+
+// adoptLateDevices handles a watchdog and a hardware clock whose driver came with cairn.modules or boot_cmd. Many cannot be detected,
+// such as it87_wdt and the clock on a Raspberry Pi's HAT. The kernel takes the time of a new clock, even if that is years behind.
+func (m *machine) adoptLateDevices(ctx context.Context) error {
+	err := m.setClock(ctx)
+	if m.opt.Watchdog.Status() != nil {
+		return err
+	}
+	err = errors.Join(err, m.armWatchdog(ctx))
+	if m.opt.Watchdog.Status() == nil {
+		m.log.Print("no hardware watchdog: if this machine hangs, a person must restart it")
+	}
+	return err
 }
 
 // reset does what `cairnctl reset` asked for. It ignores a request that it cannot read. If the reset itself fails, the boot
