@@ -45,16 +45,7 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 		return err
 	}
 	if _, netbooted := m.opt.Line.Get("cairn.install.cluster_ca"); netbooted {
-		ctx, cancel := context.WithTimeout(ctx, lateDiskWait)
-		defer cancel()
-		_ = retry.Poll(ctx, 250*time.Millisecond, func(context.Context) bool { // without one the data are in memory
-			all, _ := blockdev.List()
-			i := slices.IndexFunc(all, isDataDisk)
-			if i >= 0 {
-				m.data.partition = all[i]
-			}
-			return i >= 0
-		})
+		m.findDataDisk(ctx)
 	}
 	m.data.device = m.data.partition
 	system, err := blockdev.ByName(devices, disk, partition.System)
@@ -77,8 +68,28 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 	return nil
 }
 
-// lateDiskWait is how long a disk or CD drive on USB or SATA may take to appear.
+// lateDiskWait is how long a usual disk or CD drive on USB or SATA takes to appear.
 const lateDiskWait = 5 * time.Second
+
+// findDataDisk looks for the data disk of a machine that started from the network. If it finds none, the machine enrolls, and by then
+// its list of disks is complete.
+func (m *machine) findDataDisk(ctx context.Context) {
+	wait := max(lateDiskWait, blockdev.UntilAllDisks())
+	m.log.Printf("waiting up to %s for a data disk", wait)
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	err := retry.Poll(ctx, 250*time.Millisecond, func(context.Context) bool {
+		all, _ := blockdev.List()
+		i := slices.IndexFunc(all, isDataDisk)
+		if i >= 0 {
+			m.data.partition = all[i]
+		}
+		return i >= 0
+	})
+	if err != nil {
+		m.log.Print("no data disk: the data are in memory")
+	}
+}
 
 // isDataDisk reports whether d holds the data of a diskless machine.
 func isDataDisk(d blockdev.Device) bool {

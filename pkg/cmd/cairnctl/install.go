@@ -24,6 +24,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/install"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/blockdev"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -104,6 +106,12 @@ func (i *installer) say(format string, args ...any) {
 
 // choose returns the disk that args or the user name.
 func (i *installer) choose(args []string) (install.Disk, error) {
+	if wait := blockdev.UntilAllDisks(); i.yes && len(args) == 0 && wait > 0 { // else the first of two disks would pass for the only one
+		i.say("Waiting %s for further disks.", wait)
+		if err := retry.Pause(i.cmd.Context(), wait); err != nil {
+			return install.Disk{}, err
+		}
+	}
 	disks, err := i.system.Disks()
 	switch {
 	case err != nil:

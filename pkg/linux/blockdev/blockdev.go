@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -35,6 +36,17 @@ func (d Device) Path() string { return "/dev/" + d.Name }
 
 // ErrNotFound says that no device matched. One may still appear.
 var ErrNotFound = errors.New("not found")
+
+// slowestDisk is how long after the kernel's start a disk may still appear, because it spins up or sits behind a slow USB bridge.
+const slowestDisk = 30 * time.Second
+
+// UntilAllDisks returns how long disks that were plugged in at power-on may still appear; 0 afterwards. Wait so long before you conclude
+// that the machine lacks a disk: Linux does not tell when it has found the last one.
+func UntilAllDisks() time.Duration {
+	var info unix.Sysinfo_t
+	_ = unix.Sysinfo(&info) // it fails only for a bad address
+	return max(0, slowestDisk-time.Duration(info.Uptime)*time.Second)
+}
 
 // sectorSize is the unit of sysfs, whatever the disk's own.
 const sectorSize = 512
