@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/power"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/linux/watchdog"
 	"golang.org/x/sys/unix"
 )
@@ -71,7 +72,7 @@ func machine() {
 			return early.Run(ctx, logger, line, dog)
 		}
 		stage = "the system"
-		action, err = system.Run(ctx, system.Options{Line: line, Since: bootlog.SincePowerOn, Log: logger, Signals: signals, Watchdog: dog})
+		action, err = system.Run(ctx, system.Options{Line: line, Since: uptime.Now, Log: logger, Signals: signals, Watchdog: dog})
 		return err
 	})
 	if logger == nil {

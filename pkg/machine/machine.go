@@ -20,7 +20,6 @@ import (
 	"unicode"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/backup/schedule"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
@@ -33,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/machine/clock"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/machine/neighbours"
@@ -227,20 +227,8 @@ func initStarted(now time.Time) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, fmt.Errorf("start of init: %w", err)
 	}
-	up, err := kernelUptime()
-	if err != nil {
-		return time.Time{}, fmt.Errorf("start of init: %w", err)
-	}
 	const tick = 10 * time.Millisecond // USER_HZ is 100 everywhere
-	return now.Add(time.Duration(ticks)*tick - up), nil
-}
-
-func kernelUptime() (time.Duration, error) {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return 0, fmt.Errorf("uptime: %w", err)
-	}
-	return time.Duration(ts.Nano()), nil
+	return now.Add(time.Duration(ticks)*tick - uptime.Now()), nil
 }
 
 // readyMark is the name under which init keeps, for a restarted cairnd, when the node became Ready.
@@ -316,11 +304,7 @@ func (m *Machine) uptime(ctx context.Context) status.Seconds {
 	if m.boot.shared {
 		return status.InSeconds(time.Since(m.boot.since))
 	}
-	up, err := kernelUptime()
-	if err != nil {
-		m.opt.Log.Warn("uptime", "error", err)
-	}
-	return status.InSeconds(up)
+	return status.InSeconds(uptime.Now())
 }
 
 // Status is init's status with what the daemon knows: node, clock, addresses, and the boot's timeline.

@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
@@ -268,10 +269,7 @@ func (w writer) Write(b []byte) (int, error) { return w(b) }
 // TestInitStarted: whatever PID 1 is here, it was started before this test and after the machine.
 func TestInitStarted(t *testing.T) {
 	now := time.Now()
-	up, err := kernelUptime()
-	if err != nil {
-		t.Fatal(err)
-	}
+	up := uptime.Now()
 	began, err := initStarted(now)
 	if err != nil || !began.Before(now) || began.Before(now.Add(-up-time.Second)) {
 		t.Errorf("initStarted() = %v, %v; want it between %v and %v", began, err, now.Add(-up), now)

@@ -10,11 +10,9 @@ import (
 	"log"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/linux/kmsg"
-	"golang.org/x/sys/unix"
 )
 
 // path is in /run, which the system stage inherits from the early stage.
@@ -42,15 +40,6 @@ func ToStderr() *log.Logger {
 	logger.SetPrefix("cairn: ")
 	logger.SetOutput(os.Stderr)
 	return logger
-}
-
-// SincePowerOn returns the time since the kernel started. The kernel does not know when the power came.
-func SincePowerOn() time.Duration {
-	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		return 0
-	}
-	return time.Duration(ts.Nano())
 }
 
 // Save writes the early stage's phases below root, for the system stage.

@@ -21,9 +21,3 @@ func TestSaveLoad(t *testing.T) {
 		t.Errorf("Load() error %v (-want +got):\n%s", err, diff)
 	}
 }
-
-func TestSincePowerOn(t *testing.T) {
-	if a, b := SincePowerOn(), SincePowerOn(); a <= 0 || b < a {
-		t.Errorf("SincePowerOn() = %v, then %v; want it to grow", a, b)
-	}
-}

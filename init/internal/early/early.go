@@ -26,6 +26,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/kmsg"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/linux/verity"
 	"golang.org/x/sys/unix"
 )
@@ -85,7 +86,7 @@ func Prepare() (*log.Logger, cmdline.Line, error) {
 // it has written that to the report.
 func Run(ctx context.Context, logger *log.Logger, line cmdline.Line, dog *feeder.Feeder) error {
 	s := &stage{log: logger, drivers: drivers{log: logger, dog: dog}}
-	runner := sequence.Runner{Logf: logger.Printf, Since: bootlog.SincePowerOn}
+	runner := sequence.Runner{Logf: logger.Printf, Since: uptime.Now}
 	phases, err := runner.Run(ctx, s.phases(line))
 	if err != nil {
 		return s.failed(err)

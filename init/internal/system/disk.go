@@ -74,7 +74,7 @@ const lateDiskWait = 5 * time.Second
 // findDataDisk looks for the data disk of a machine that started from the network. If it finds none, the machine enrolls, and by then
 // its list of disks is complete.
 func (m *machine) findDataDisk(ctx context.Context) {
-	wait := max(lateDiskWait, blockdev.UntilAllDisks())
+	wait := max(lateDiskWait, blockdev.SettleTime())
 	m.log.Printf("waiting up to %s for a data disk", wait)
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()

@@ -106,7 +106,7 @@ func (i *installer) say(format string, args ...any) {
 
 // choose returns the disk that args or the user name.
 func (i *installer) choose(args []string) (install.Disk, error) {
-	if wait := blockdev.UntilAllDisks(); i.yes && len(args) == 0 && wait > 0 { // else the first of two disks would pass for the only one
+	if wait := blockdev.SettleTime(); i.yes && len(args) == 0 && wait > 0 { // else the first of two disks would pass for the only one
 		i.say("Waiting %s for further disks.", wait)
 		if err := retry.Pause(i.cmd.Context(), wait); err != nil {
 			return install.Disk{}, err

@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 )
 
 // Device is a disk or a partition.
@@ -40,13 +42,9 @@ var ErrNotFound = errors.New("not found")
 // slowestDisk is how long after the kernel's start a disk may still appear, because it spins up or sits behind a slow USB bridge.
 const slowestDisk = 30 * time.Second
 
-// UntilAllDisks returns how long disks that were plugged in at power-on may still appear; 0 afterwards. Wait so long before you conclude
-// that the machine lacks a disk: Linux does not tell when it has found the last one.
-func UntilAllDisks() time.Duration {
-	var info unix.Sysinfo_t
-	_ = unix.Sysinfo(&info) // it fails only for a bad address
-	return max(0, slowestDisk-time.Duration(info.Uptime)*time.Second)
-}
+// SettleTime returns for how much longer disks that were plugged in at power-on may appear, in whole seconds; 0 afterwards. Wait that
+// long before you conclude that the machine lacks a disk: Linux does not tell when it has found the last one.
+func SettleTime() time.Duration { return max(0, slowestDisk-uptime.Now().Truncate(time.Second)) }
 
 // sectorSize is the unit of sysfs, whatever the disk's own.
 const sectorSize = 512
