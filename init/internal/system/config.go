@@ -181,7 +181,7 @@ type cdDrives struct {
 	mayBeEmpty bool // an earlier boot has read the CD, so a drive without one ends the wait
 }
 
-// await is find, and waits up to lateDiskWait for a drive that appears late or is not ready yet.
+// await repeats find for up to lateDiskWait, because a drive may appear late or not be ready yet.
 func (c cdDrives) await(ctx context.Context) (drive string, data []byte, err error) {
 	ctx, cancel := context.WithTimeout(ctx, lateDiskWait)
 	defer cancel()

@@ -45,7 +45,7 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 		return err
 	}
 	if _, netbooted := m.opt.Line.Get("cairn.install.cluster_ca"); netbooted {
-		m.findDataDisk(ctx)
+		m.data.findDataDisk(ctx)
 	}
 	m.data.device = m.data.partition
 	system, err := blockdev.ByName(devices, disk, partition.System)
@@ -70,26 +70,6 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 
 // lateDiskWait is how long a usual disk or CD drive on USB or SATA takes to appear.
 const lateDiskWait = 5 * time.Second
-
-// findDataDisk looks for the data disk of a machine that started from the network. If it finds none, the machine enrolls, and by then
-// its list of disks is complete.
-func (m *machine) findDataDisk(ctx context.Context) {
-	wait := max(lateDiskWait, blockdev.SettleTime())
-	m.log.Printf("waiting up to %s for a data disk", wait)
-	ctx, cancel := context.WithTimeout(ctx, wait)
-	defer cancel()
-	err := retry.Poll(ctx, 250*time.Millisecond, func(context.Context) bool {
-		all, _ := blockdev.List()
-		i := slices.IndexFunc(all, isDataDisk)
-		if i >= 0 {
-			m.data.partition = all[i]
-		}
-		return i >= 0
-	})
-	if err != nil {
-		m.log.Print("no data disk: the data are in memory")
-	}
-}
 
 // isDataDisk reports whether d holds the data of a diskless machine.
 func isDataDisk(d blockdev.Device) bool {
@@ -125,6 +105,26 @@ type dataPartition struct {
 	sealed       atomic.Bool // the key is sealed to the configured kernel command line, or needs no TPM
 	notEncrypted error       // why the partition is in clear although the seed asks for encryption
 	inMemory     bool        // /var is memory because of that
+}
+
+// findDataDisk looks for the data disk of a machine that started from the network. If it finds none, the machine enrolls, and by then
+// its list of disks is complete.
+func (d *dataPartition) findDataDisk(ctx context.Context) {
+	wait := max(lateDiskWait, blockdev.SettleTime())
+	d.log.Printf("waiting up to %s for a data disk", wait)
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	err := retry.Poll(ctx, 250*time.Millisecond, func(context.Context) bool {
+		all, _ := blockdev.List()
+		i := slices.IndexFunc(all, isDataDisk)
+		if i >= 0 {
+			d.partition = all[i]
+		}
+		return i >= 0
+	})
+	if err != nil {
+		d.log.Print("no data disk: the data are in memory")
+	}
 }
 
 // mount grows the partition to the disk's end, checks and mounts its file system and grows that as well. An earlier boot
