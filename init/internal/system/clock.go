@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log"
 	"os"
 	"path/filepath"
 	"time"
@@ -25,17 +26,19 @@ type floor struct {
 // certificateDirs hold the machine's certificates.
 var certificateDirs = []string{"var/lib/cairn/server/tls", "var/lib/cairn/node/tls"}
 
-// setClock moves the clock forward to the newest time on the data partition. Boards without a battery start in 1970, or
-// when their release was built: too early for the certificates of their cluster. NTP corrects the clock later; without NTP
-// the machine still works.
-func (m *machine) setClock(context.Context) error {
-	floors, err := floors("/")
-	// The release's time once more: a hardware clock whose driver is a module has set the clock since, maybe to 1970.
-	return errors.Join(err, m.advanceClock(append(floors, m.buildTime())...))
+// clock keeps the system's clock from showing a time that has certainly passed.
+type clock struct {
+	log    *log.Logger
+	ofHost bool  // in a container, which must not set it
+	floor  floor // the newest so far
 }
 
-func (m *machine) buildTime() floor {
-	return floor{time.Unix(m.release.BuildTime, 0), "this release was built"}
+// restore moves the clock forward to the newest time on the data partition. Boards without a battery start in 1970, or
+// when their release was built: too early for the certificates of their cluster. NTP corrects the clock later; without NTP
+// the machine still works.
+func (c *clock) restore(context.Context) error {
+	floors, err := floors("/")
+	return errors.Join(err, c.advance(floors...))
 }
 
 // floors returns the time that cairnd kept, and when each certificate became valid.
@@ -77,14 +80,16 @@ func issued(file string) (newest time.Time, ok bool) {
 	return newest, ok
 }
 
-// advanceClock moves the clock forward to the newest floor, never back. In a container it does nothing: the clock is the host's.
-func (m *machine) advanceClock(floors ...floor) error {
+// advance moves the clock forward to the newest floor, never back. The floors of earlier calls count too: a hardware clock whose
+// driver is a module may have set the clock since, even to 1970.
+func (c *clock) advance(floors ...floor) error {
 	now := time.Now()
-	to, behind := newest(now, floors)
-	if m.opt.Container || !behind {
+	to, behind := newest(now, append(floors, c.floor))
+	c.floor = to
+	if c.ofHost || !behind {
 		return nil
 	}
-	m.log.Printf("the clock shows %s, before %s; it is set to %s", now.UTC().Format(time.DateOnly), to.why, to.at.UTC().Format(time.DateTime))
+	c.log.Printf("the clock shows %s, before %s; it is set to %s", now.UTC().Format(time.DateOnly), to.why, to.at.UTC().Format(time.DateTime))
 	tv := unix.NsecToTimeval(to.at.UnixNano())
 	if err := unix.Settimeofday(&tv); err != nil {
 		return fmt.Errorf("set the clock: %w", err)

@@ -65,11 +65,21 @@ func TestFloors(t *testing.T) {
 
 // TestAdvanceClockInContainer: there the clock is the host's, and stays what it is.
 func TestAdvanceClockInContainer(t *testing.T) {
-	m := &machine{opt: Options{Container: true}, log: log.New(io.Discard, "", 0)}
-	if err := m.advanceClock(floor{time.Now().AddDate(10, 0, 0), "tomorrow"}); err != nil {
+	c := clock{ofHost: true, log: log.New(io.Discard, "", 0)}
+	if err := c.advance(floor{time.Now().AddDate(10, 0, 0), "tomorrow"}); err != nil {
 		t.Fatal(err)
 	}
 	if now := time.Now(); now.Year() > 2100 {
 		t.Errorf("the clock was set to %v", now)
+	}
+}
+
+func TestClockKeepsItsNewestFloor(t *testing.T) {
+	c := clock{ofHost: true}
+	built, ran := floor{time.Unix(2000, 0), "built"}, floor{time.Unix(1000, 0), "ran"}
+	for _, floors := range [][]floor{{built}, {ran}, nil} {
+		if err := c.advance(floors...); err != nil || c.floor != built {
+			t.Errorf("after advance(%v): floor %v, %v; want %v", floors, c.floor, err, built)
+		}
 	}
 }

@@ -71,7 +71,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "reset", Run: m.reset, Timeout: resetTimeout},
 		{Name: "encryption", Run: m.encryptData, Timeout: resetTimeout, RunWhen: hardware},
 		{Name: "restore", Run: m.restoreFiles, Timeout: 2 * time.Minute},
-		{Name: "clock", Run: m.setClock, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
+		{Name: "clock", Run: m.clock.restore, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "directories", Run: m.makeDirectories, Timeout: time.Minute},
 		{Name: "images", Run: m.data.unpackImages, Timeout: resetTimeout, Policy: sequence.Report, RunWhen: obeysOutside},
 		{Name: "disk errors", Run: noteRepairs, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
@@ -116,7 +116,7 @@ func (m *machine) loadRelease(context.Context) error {
 		return err
 	}
 	m.release = info
-	return m.advanceClock(m.buildTime())
+	return m.clock.advance(floor{time.Unix(info.BuildTime, 0), "this release was built"})
 }
 
 // armWatchdog reports the watchdog that the early stage armed. If there was none, it tries once more: the driver may have
@@ -132,15 +132,14 @@ func (m *machine) armWatchdog(context.Context) error {
 // adoptLateDevices handles a watchdog and a hardware clock whose driver came with cairn.modules or boot_cmd. Many cannot be detected,
 // such as it87_wdt and the clock on a Raspberry Pi's HAT. The kernel takes the time of a new clock, even if that is years behind.
 func (m *machine) adoptLateDevices(ctx context.Context) error {
-	err := m.setClock(ctx)
-	if m.opt.Watchdog.Status() != nil {
-		return err
-	}
-	err = errors.Join(err, m.armWatchdog(ctx))
+	var err error
 	if m.opt.Watchdog.Status() == nil {
+		err = m.armWatchdog(ctx)
+	}
+	if err == nil && m.opt.Watchdog.Status() == nil {
 		m.log.Print("no hardware watchdog: if this machine hangs, a person must restart it")
 	}
-	return err
+	return errors.Join(err, m.clock.advance())
 }
 
 // reset does what `cairnctl reset` asked for. It ignores a request that it cannot read. If the reset itself fails, the boot

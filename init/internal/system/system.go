@@ -49,6 +49,7 @@ type machine struct {
 	opt        Options
 	log        *log.Logger
 	commands   commands
+	clock      clock
 	devices    devices
 	data       dataPartition // zero in a container
 	disk       diskWatch     // over it
@@ -75,6 +76,7 @@ func newMachine(opt Options, r *reaper.Reaper, abort context.CancelCauseFunc) *m
 	m := &machine{opt: opt, log: opt.Log, requests: make(chan power.Action, 4), reloads: make(chan time.Duration, 1), abort: abort}
 	m.commands = commands{reaper: r, log: opt.Log, env: environment(nil)}
 	m.data.commands, m.data.errors.log, m.wifi.commands = &m.commands, opt.Log, &m.commands
+	m.clock = clock{log: opt.Log, ofHost: opt.Container}
 	m.devices = devices{log: opt.Log, powerOff: func() { m.request(power.PowerOff) }}
 	m.slot.log, m.slot.since, m.slot.processes = opt.Log, opt.Since, m.services.status
 	m.slot.restart = func(cause error) { m.abort(cause); m.request(power.Reboot) }
