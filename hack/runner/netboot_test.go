@@ -101,6 +101,13 @@ func timed(t *testing.T, m *VM, lines ...string) {
 	}
 }
 
+// awaitLease waits for a node's first Lease, which may come some seconds after it is Ready. A machine that dies earlier counts as
+// still starting, and keeps its name for five minutes.
+func awaitLease(t *testing.T, server Machine, node string) {
+	t.Helper()
+	prints(t, server, "kubectl -n kube-node-lease get lease "+node, node+" +"+node)
+}
+
 // TestVMNetboot starts blank machines from a running server, beside the shop's own DHCP server.
 func TestVMNetboot(t *testing.T) {
 	lane.Require(t, "vm")
@@ -115,6 +122,7 @@ func TestVMNetboot(t *testing.T) {
 		does(t, server, line.Text+" --hostname till-07 --config -", "cairn: {labels: {aisle: '3'}}")
 		timed(t, m, `This machine is approved`, `node till-07, slot a`, `node till-07 Ready`)
 		shows(t, server, "cairnctl machines list; kubectl get nodes -l aisle=3", `(?s)joined.*till-07 +Ready`)
+		awaitLease(t, server, "till-07")
 	})
 	t.Run("uefi replaces it", func(t *testing.T) {
 		shows(t, server, "cairnctl machines approve --serial PF22 --replace till-07", `is expected`)
@@ -126,6 +134,7 @@ func TestVMNetboot(t *testing.T) {
 		does(t, server, "cairnctl machines approve --serial PF23 --diskless --hostname kiosk")
 		m := blankMachine(t, server, vm.BIOS, 23, false, nil)
 		timed(t, m, `It runs from memory`, `node kiosk Ready`)
+		awaitLease(t, server, "kiosk")
 		must(t, m.Kill())
 		restart(t, m, m.o.Drive)
 		timed(t, m, `It runs from memory`, `node kiosk Ready`)
@@ -258,8 +267,7 @@ func TestNativeReplace(t *testing.T) {
 	approve := "cairnctl machines approve " + enroll.Code(real.Key()) + " --replace shop-3"
 	shows(t, m, approve, `not blank \(ntfs\); approve it with --erase`)
 	shows(t, m, approve+" --erase", `shop-3 is alive`)
-	// A machine that dies before its first lease counts as starting, and keeps its name for five minutes.
-	shows(t, m, "kubectl -n kube-node-lease get lease shop-3", `shop-3 +shop-3`)
+	awaitLease(t, m, "shop-3")
 	f.kill("shop-3")
 	shows(t, m, approve+" --erase", `is approved`)
 	for flags, refusal := range map[string]string{
