@@ -185,13 +185,11 @@ func (c cutter) boot(t *testing.T, n int, pattern string) {
 	for i, e := range rec.Entries {
 		if slices.Contains(moments, i) {
 			// Without graphics the BIOS prints on the serial port.
-			m, err := vm.Start(t.Context(), vm.Config{Disk: state, Snapshot: true, MemoryMiB: 1024, Args: []string{"-machine", "graphics=off"}})
-			must(t, err)
-			said, err := m.WaitConsole(within(t, 3*time.Minute), regexp.MustCompile("("+pattern+")"))
-			if must(t, m.Kill()); err != nil {
+			said, err := bootOnce(within(t, 3*time.Minute), state, regexp.MustCompile("("+pattern+")"), "-machine", "graphics=off")
+			if err != nil {
 				t.Fatalf("cut before write %d of %d: %v", i, len(rec.Entries), err)
 			}
-			count[said.Groups[0]]++
+			count[said[0]]++
 		}
 		if e.Count > 0 {
 			_, err := io.Copy(io.NewOffsetWriter(f, e.Sector*sweep.SectorSize), io.NewSectionReader(rec.Log, e.Data, e.End-e.Data))

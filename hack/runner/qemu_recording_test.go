@@ -8,11 +8,9 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -205,7 +203,9 @@ func (r *recording) boot(t *testing.T, n int) {
 	begin := time.Now()
 	err = sweep.Tour(t.Context(), r.Recording, r.o, states, f, func(s sweep.State, said sweep.Verdict) error {
 		t.Run(fmt.Sprintf("%03d", number), func(t *testing.T) {
-			got := bootOnce(t, made)
+			running, err := bootOnce(within(t, bootLimit), made, runs)
+			must(t, err)
+			got := fmt.Sprintf("boots %s from slot %s", running[0], running[1])
 			t.Logf("state %s %s", s, got)
 			if want := fmt.Sprintf("boots %s from slot %s", said.Version, said.Slot); got != want {
 				t.Errorf("state %s: a machine %s; the sweep says that it %s", s, got, said)
@@ -222,45 +222,20 @@ func (r *recording) boot(t *testing.T, n int) {
 	t.Logf("%d of %d picked power cuts booted in QEMU in %.0f s: %v", booted, len(states), time.Since(begin).Seconds(), count)
 }
 
-// bootOnce starts a machine from a disk that it does not change, and returns what it says that it runs.
-func bootOnce(t *testing.T, path string) string {
-	t.Helper()
-	for range 3 {
-		said, crashed := bootTo(t, path)
-		if !crashed {
-			return said
-		}
-		t.Log("QEMU itself crashed, which says nothing about the disk: once more")
-	}
-	t.Fatal("QEMU crashed three times in a row")
-	return ""
-}
-
-// bootTo is one start of QEMU. Its emulator crashes about once in a hundred starts (QEMU 7.2, 2026-12).
-func bootTo(t *testing.T, path string) (said string, crashed bool) {
-	t.Helper()
-	m, err := vm.Start(t.Context(), vm.Config{Disk: path, Snapshot: true, MemoryMiB: 1024, Watchdog: true})
+// bootOnce starts a machine from a disk that it does not change, and returns the groups of the first console line that matches. args
+// are further options of QEMU.
+//
+// The machine has one processor: over hundreds of boots, two would run into QEMU's races. See "QEMU" in hack/README.md.
+func bootOnce(ctx context.Context, path string, line *regexp.Regexp, args ...string) (groups []string, err error) {
+	m, err := vm.Start(ctx, vm.Config{Disk: path, Snapshot: true, MemoryMiB: 1024, CPUs: 1, Watchdog: true, Args: args})
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
-	defer func() {
-		if err := m.Kill(); err != nil {
-			t.Error(err)
-		}
-	}()
-	ctx, cancel := context.WithTimeout(t.Context(), bootLimit)
-	defer cancel()
-	match, err := m.WaitConsole(ctx, runs)
-	if err == nil {
-		return fmt.Sprintf("boots %s from slot %s", match.Groups[0], match.Groups[1]), false
+	defer func() { err = errors.Join(err, m.Kill()) }()
+	match, err := m.WaitConsole(ctx, line)
+	if err != nil {
+		text := m.Transcript()
+		return nil, fmt.Errorf("%w; its console's end:\n%s", err, text[max(0, len(text)-4000):])
 	}
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		if status, ok := exit.Sys().(syscall.WaitStatus); ok && status.Signal() == syscall.SIGSEGV {
-			return "", true
-		}
-	}
-	text := m.Transcript()
-	t.Fatalf("%v; its console's end:\n%s", err, text[max(0, len(text)-4000):])
-	return "", false
+	return match.Groups, nil
 }
