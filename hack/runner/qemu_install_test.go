@@ -290,7 +290,8 @@ func TestVMTakeover(t *testing.T) {
 	t.Log(shows(t, m, "kubectl -n shop get svc/till ep/printer cm/own; kubectl -n shop get ing,cronjob,pdb,hpa,breads",
 		`(?s)10\.43\.7\.7 +10\.0\.2\.15.*192\.0\.2\.9:9100.*configmap/own.*ingress.*cronjob.*poddisruptionbudget.*horizontalpodautoscaler.*rye`))
 	shows(t, m, "kubectl -n shop get cm/from-chart -o name", `^configmap/from-chart$`)
-	shows(t, m, "kubectl get pods -A --no-headers | wc -l; cairnctl status", `^1\nHealthy`)
+	// None of k3s's own pods runs. The shop's CronJob has one only if it has been due since the database was written.
+	shows(t, m, "kubectl get pods -A -o name; cairnctl status", `^(pod/close-\S+\n)*pod/till-\S+\nHealthy`)
 	shows(t, m, "cat /srv/notes", `^moved$`)
 	does(t, m, "kubectl -n shop delete deploy/till pvc/sales --wait=false")
 	shows(t, m, "kubectl get pv; ls /var/lib/cairn/storage", `^No resources found$`)
