@@ -13,7 +13,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/iso9660"
@@ -40,11 +39,7 @@ func k3osFile(t *testing.T, number string, pairs ...string) string {
 // prints waits until a command on m prints something that matches pattern.
 func prints(t *testing.T, m Machine, line, pattern string) {
 	t.Helper()
-	limit := 3 * time.Minute
-	if _, emulated := m.(*VM); emulated {
-		limit = bootLimit
-	}
-	must(t, pollSlowly(within(t, limit), line+" prints "+pattern, func(ctx context.Context) error {
+	must(t, pollSlowly(within(t, patience(m)), line+" prints "+pattern, func(ctx context.Context) error {
 		out, err := m.Run(ctx, line)
 		if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
 			err = fmt.Errorf("it prints %q", out)
