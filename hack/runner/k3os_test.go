@@ -185,7 +185,7 @@ func TestVMConfig(t *testing.T) {
 		m := newTestVM(t, builtImage(t), VMOptions{})
 		reseed(t, m, "config.yaml.txt", k3osFile(t, "12")+"ssh_authorized_keys: ["+served(t, m.publicKey)+"]\n")
 		power(t, m)
-		expect(t, m, `joins no cluster`, `config.yaml.txt:4: cairn.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
+		expect(t, m, `joins no cluster`, `config.yaml.txt:4: k3os.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
 		prints(t, m, "cairnctl status; cairnctl config check 2>&1; ls /var/lib/cairn/store | wc -l", `(?s)joins no cluster.*server-1.*write --cluster-init.*\n0\n$`)
 		// As the manual says.
 		prints(t, m, `mount -o remount,rw /run/cairn/sys && cd /run/cairn/sys/seed && (tail -n 1 config.yaml.txt; echo "k3os: {`+agent+`}") > config.yaml &&
