@@ -7,9 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
 
@@ -26,15 +25,11 @@ const (
 // awaitClock waits, not for ever, until a time server has set the clock of a machine that has none with a battery: its
 // time is the last one known, and certificates made by others since then would not be valid yet.
 func (d *daemon) awaitClock(ctx context.Context) {
-	var info unix.Sysinfo_t
-	if err := unix.Sysinfo(&info); err != nil {
-		return
-	}
 	known := d.floor
 	if t, err := clockfile.Read(clockfile.Path); err == nil && t.After(known) {
 		known = t
 	}
-	if !beganAt(time.Now(), known, time.Duration(info.Uptime)*time.Second) || batteryPast(hardwareClock, known) {
+	if !beganAt(time.Now(), known, uptime.Now()) || batteryPast(hardwareClock, known) {
 		return
 	}
 	client := machineapi.NewClient(machineapi.Path)
@@ -57,8 +52,8 @@ func (d *daemon) awaitClock(ctx context.Context) {
 
 // beganAt says whether a clock that shows now has probably run from the last known time since the machine was switched
 // on. Where nothing is known, as in tests, there is no doubt.
-func beganAt(now, known time.Time, uptime time.Duration) bool {
-	return !known.IsZero() && now.Sub(known) < uptime+clockDoubt
+func beganAt(now, known time.Time, up time.Duration) bool {
+	return !known.IsZero() && now.Sub(known) < up+clockDoubt
 }
 
 // batteryPast says whether the machine has a hardware clock that is past the last known time. One without a battery began
