@@ -189,8 +189,16 @@ func TestNodeText(t *testing.T) {
 		"till-1 was Ready until 3m ago; since then Unreachable: i/o timeout": {Name: "till-1", LastReadyS: 20, Reason: "Unreachable", Message: "i/o timeout"},
 		"till-1 is not Ready: Unreachable: connection refused":               {Name: "till-1", Reason: "Unreachable", Message: "connection refused"},
 	} {
-		if got := nodeText(n, 200); got != want {
+		if got := nodeText(status.Status{Node: n, UptimeS: 200}); got != want {
 			t.Errorf("nodeText(%+v) = %q; want %q", n, got, want)
+		}
+	}
+}
+
+func TestIdleMachineHasNoNode(t *testing.T) {
+	for _, idle := range []string{status.IdleWrong, status.IdleInstaller, status.IdleRestore, status.IdleUnencrypted} {
+		if got, want := nodeText(status.Status{Config: &status.Config{Idle: idle}}), "none: Kubernetes is not started"; got != want {
+			t.Errorf("%s: nodeText() = %q; want %q", idle, got, want)
 		}
 	}
 }

@@ -82,7 +82,7 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "Token\tthis agent's cairn.token admits %ss, too: replace it by that of `cairnctl token show agent` on a server\n", st.Token)
 	}
 	if st.Role != roleWitness {
-		fmt.Fprintf(t, "Node\t%s\n", nodeText(st.Node, st.UptimeS))
+		fmt.Fprintf(t, "Node\t%s\n", nodeText(st))
 	}
 	if st.Health != nil {
 		fmt.Fprintf(t, "Health\t%s\n", healthText(*st.Health))
@@ -220,7 +220,11 @@ func printProcessWarnings(w io.Writer, all []status.Process) {
 	}
 }
 
-func nodeText(n *status.Node, uptime status.Seconds) string {
+func nodeText(st status.Status) string {
+	if st.Config != nil && st.Config.Idle != "" {
+		return "none: Kubernetes is not started"
+	}
+	n := st.Node
 	if n == nil {
 		return "unknown: cairnd does not answer"
 	}
@@ -229,7 +233,7 @@ func nodeText(n *status.Node, uptime status.Seconds) string {
 	case n.Ready:
 		return n.Name + " is Ready"
 	case n.LastReadyS != 0:
-		return fmt.Sprintf("%s was Ready until %s ago; since then %s", n.Name, (uptime - n.LastReadyS).Rough(), why)
+		return fmt.Sprintf("%s was Ready until %s ago; since then %s", n.Name, (st.UptimeS - n.LastReadyS).Rough(), why)
 	default:
 		return fmt.Sprintf("%s is not Ready: %s", n.Name, why)
 	}
