@@ -186,7 +186,7 @@ func TestVMConfig(t *testing.T) {
 		reseed(t, m, "config.yaml.txt", k3osFile(t, "12")+"ssh_authorized_keys: ["+served(t, m.publicKey)+"]\n")
 		power(t, m)
 		expect(t, m, `joins no cluster`, `config.yaml.txt:4: k3os.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
-		prints(t, m, "cairnctl status; cairnctl config check 2>&1; ls /var/lib/cairn/store | wc -l", `(?s)joins no cluster.*server-1.*write --cluster-init.*\n0\n$`)
+		prints(t, m, "cairnctl status; cairnctl config check 2>&1; ls /var/lib/cairn/store | wc -l", `(?s)joins no cluster.*server-1.*\nNode +none: .*write --cluster-init.*\n0\n$`)
 		// As the manual says.
 		prints(t, m, `mount -o remount,rw /run/cairn/sys && cd /run/cairn/sys/seed && (tail -n 1 config.yaml.txt; echo "k3os: {`+agent+`}") > config.yaml &&
 			rm config.yaml.txt && mount -o remount,ro /run/cairn/sys && cairnctl config check && cairnctl reboot`, `^ok`)
@@ -194,8 +194,9 @@ func TestVMConfig(t *testing.T) {
 		prints(t, m, "cairnctl status || true", `generation 1`)
 	})
 	t.Run("bond and VLANs", func(t *testing.T) {
-		m := vmWith(t, VMOptions{}, keys+"cairn: {"+agent+`, network: {interfaces: {bond0: {bond: [eth0], dhcp: true, addresses: [192.0.2.9/24]},
-  eth1.10: {addresses: [198.51.100.1/24]}, eth1.11: {addresses: [203.0.113.1/24]},
+		// Debian's kernel has e1000 before virtio_net, so the last card is eth0. If an update changes that, owners' cards change places too.
+		m := vmWith(t, VMOptions{}, keys+"cairn: {"+agent+`, network: {interfaces: {bond0: {bond: [eth1], dhcp: true, addresses: [192.0.2.9/24]},
+  eth2.10: {addresses: [198.51.100.1/24]}, eth2.11: {addresses: [203.0.113.1/24]}, enp3s0: {dhcp: true},
   far: {driver: e1000}, far.10: {addresses: [198.51.100.2/24]}}}}`)
 		m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), // a cable between two further cards
 			"-netdev", "hubport,id=b,hubid=1", "-device", "virtio-net-pci,netdev=b,romfile=,addr=0x1d",
@@ -203,7 +204,9 @@ func TestVMConfig(t *testing.T) {
 		power(t, m)
 		expect(t, m, `services started`)
 		prints(t, m, "grep Mode /proc/net/bonding/bond0; ip -o addr show bond0", `(?s)active-backup.*inet 192\.0\.2\.9.*inet 10\.0\.2\.15`)
-		prints(t, m, "for i in eth1.10 eth1.11; do arping -D -c 1 -w 2 -I $i 198.51.100.2 | grep Received; done", `^Received 1.*\nReceived 0`)
+		prints(t, m, "for i in eth2.10 eth2.11; do arping -D -c 1 -w 2 -I $i 198.51.100.2 | grep Received; done", `^Received 1.*\nReceived 0`)
+		prints(t, m, "cairnctl status | grep ^Network", `is up; enp3s0 is not found\n`)
+		prints(t, m, "dmesg | grep 'interfaces not found'", `interfaces=enp3s0 cards="eth0 \([0-9a-f:]+, e1000\), eth1 \([0-9a-f:]+, virtio_net\), eth2 `)
 		noPhaseFailed(t, m)
 	})
 	slirp := []string{"192.0.2.81", "10.0.2.15", "192.0.2.82", "10.0.2.15", "192.0.2.1", "10.0.2.2"}

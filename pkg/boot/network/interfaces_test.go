@@ -52,3 +52,25 @@ func TestInterfaces(t *testing.T) {
 		})
 	}
 }
+
+// TestMissingInterfaces names devices that the machine lacks, and then plugs them in.
+func TestMissingInterfaces(t *testing.T) {
+	f := newFar(t)
+	o := testOptions(t)
+	o.WiFi = true
+	n := newNetwork(t, config.Network{Interfaces: map[string]config.Interface{
+		"eth0":        {Addresses: []string{"192.0.2.7/24"}},
+		"lte":         {Driver: "cdc_ether", DHCP: true},
+		config.Others: {DHCP: true},
+	}}, o)
+	start(t, n)
+	await := func(want string) {
+		t.Helper()
+		eventually(t, want, func() bool { return n.Interfaces().String() == want })
+	}
+	await("eth0 is not found; lte is not found; wlan0 is not found")
+	f.cable("eth0")
+	await("eth0 is up; lte is not found; wlan0 is not found")
+	f.cable(Radio)
+	await("eth0 is up; wlan0 is up; lte is not found")
+}

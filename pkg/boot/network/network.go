@@ -70,6 +70,7 @@ type Network struct {
 type managed struct {
 	index       int
 	name, state string
+	entry       string // its name in the configuration
 	lease       *dhcp.Lease
 	ipv6        dhcp.IPv6
 	carrier     bool
@@ -186,6 +187,7 @@ func (n *Network) watch(ctx context.Context) error {
 			n.leaseChanged(ctx, event)
 		case <-n.overdue:
 			n.late = true
+			n.warnOfMissing()
 			n.checkReady()
 			n.fallBack() // also beside an interface that has an address
 		}
@@ -412,7 +414,7 @@ func (n *Network) apply(p *port, old, now *dhcp.Lease) {
 func (n *Network) publish() {
 	var all []managed
 	for _, p := range n.ports {
-		all = append(all, managed{p.index, p.name, p.String(), p.lease, p.ipv6, p.carrier, p.lease != nil && !p.fallback})
+		all = append(all, managed{p.index, p.name, p.String(), p.plan.name, p.lease, p.ipv6, p.carrier, p.lease != nil && !p.fallback})
 	}
 	slices.SortFunc(all, func(a, b managed) int { return a.index - b.index })
 	n.mu.Lock()

@@ -145,15 +145,11 @@ func (n *Network) planFor(link netlink.Link) (plan, bool) {
 	if attrs.Flags&net.FlagLoopback != 0 {
 		return plan{}, false
 	}
-	mac := attrs.PermHWAddr
-	if len(mac) == 0 {
-		mac = attrs.HardwareAddr
-	}
-	driver, _ := os.Readlink(filepath.Join("/sys/class/net", attrs.Name, "device/driver")) // software has none
-	for _, matches := range []func(plan) bool{                                             // the more specific first
+	mac, driver := identify(link)
+	for _, matches := range []func(plan) bool{ // the more specific first
 		func(p plan) bool { return len(p.mac) > 0 && bytes.Equal(p.mac, mac) && physical(link) },
 		func(p plan) bool { return len(p.mac) == 0 && p.driver == "" && p.name == attrs.Name },
-		func(p plan) bool { return p.driver == filepath.Base(driver) && physical(link) },
+		func(p plan) bool { return p.driver != "" && p.driver == driver && physical(link) },
 	} {
 		for _, name := range slices.Sorted(maps.Keys(n.plans)) {
 			if matches(n.plans[name]) {
@@ -168,6 +164,19 @@ func (n *Network) planFor(link netlink.Link) (plan, bool) {
 	}
 	others, ok := n.plans[config.Others]
 	return others, ok && wired
+}
+
+// identify returns what an entry can choose a link by: the MAC from the factory, and the driver. Software has no driver.
+func identify(link netlink.Link) (mac net.HardwareAddr, driver string) {
+	attrs := link.Attrs()
+	mac = attrs.PermHWAddr
+	if len(mac) == 0 {
+		mac = attrs.HardwareAddr
+	}
+	if path, err := os.Readlink(filepath.Join("/sys/class/net", attrs.Name, "device/driver")); err == nil {
+		driver = filepath.Base(path)
+	}
+	return mac, driver
 }
 
 // physical reports whether a link is a network card. Links that software makes have a kind (veth, bridge, vxlan, vlan

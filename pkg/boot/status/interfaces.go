@@ -13,11 +13,15 @@ type Interface struct {
 	Gateway string `json:"gateway,omitempty"` // of its default route; empty if it has none, or no carrier
 	// GatewayAnswers says that the gateway answers ARP, or IPv6's neighbour discovery. It does not change the verdict: a shop may be offline.
 	GatewayAnswers bool `json:"gateway_answers,omitempty"`
+	// Missing says that the configuration asks for the interface, and no device matches it. It may be a modem that is unplugged.
+	Missing bool `json:"missing,omitempty"`
 }
 
 // String describes the interface in a few words.
 func (i Interface) String() string {
 	switch {
+	case i.Missing:
+		return i.Name + " is not found"
 	case !i.Carrier:
 		return i.Name + " has no carrier"
 	case i.Gateway == "":
@@ -40,7 +44,12 @@ func (all Interfaces) String() string {
 	return strings.Join(each, "; ")
 }
 
-// Disconnected reports whether the machine has interfaces, and none of them has a carrier.
+// AnyFound reports whether the machine has a device for one of the interfaces.
+func (all Interfaces) AnyFound() bool {
+	return slices.ContainsFunc(all, func(i Interface) bool { return !i.Missing })
+}
+
+// Disconnected reports whether the machine manages interfaces, and none of them has a carrier.
 func (all Interfaces) Disconnected() bool {
 	return len(all) > 0 && !slices.ContainsFunc(all, func(i Interface) bool { return i.Carrier })
 }

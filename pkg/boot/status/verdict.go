@@ -61,7 +61,11 @@ func (s Status) judge() Verdict {
 		return Verdict{Problem: "the configured network reached nothing, and the last one that did is in use", Advice: "Fix cairn.network or cairn.wifi, and run `cairnctl config apply`."}
 	}
 	if s.Interfaces.Disconnected() {
-		return Verdict{Problem: "the network is down: " + s.Interfaces.String(), Advice: "Check the cable and the switch, or the Wi-Fi."}
+		advice := "Check the cable and the switch, or the Wi-Fi."
+		if !s.Interfaces.AnyFound() {
+			advice = "Compare the config file with `ip link`, and see `cairnctl help network`."
+		}
+		return Verdict{Problem: "the network is down: " + s.Interfaces.String(), Advice: advice}
 	}
 	if len(s.ServersElsewhere) > 0 && len(s.Addresses) > 0 {
 		return Verdict{

@@ -9,10 +9,17 @@ func TestVerdict(t *testing.T) {
 		"Healthy.": {
 			Processes: []Process{{Name: "join", State: "done", LastExit: "exit status 0"}, ready("store")}, Node: node,
 			Store: &Store{Healthy: true}, Health: &Health{Healthy: true}, Config: &Config{Generation: 1},
-			Interfaces: Interfaces{{Name: "eth0"}, {Name: "eth1", Carrier: true, Gateway: "10.0.0.1"}}, // a spare port, and a shop that is offline
+			// A spare port, a shop that is offline, and an unplugged modem.
+			Interfaces: Interfaces{{Name: "eth0"}, {Name: "eth1", Carrier: true, Gateway: "10.0.0.1"}, {Name: "lte", Missing: true}},
 		},
 		"Unhealthy: the network is down: eth0 has no carrier; wlan0 has no carrier. Check the cable and the switch, or the Wi-Fi.": {
 			Interfaces: Interfaces{{Name: "eth0"}, {Name: "wlan0", WiFi: true}}, Node: &Node{Reason: "Unreachable"},
+		},
+		"Unhealthy: the network is down: enp3s0 is not found. Compare the config file with `ip link`, and see `cairnctl help network`.": {
+			Interfaces: Interfaces{{Name: "enp3s0", Missing: true}},
+		},
+		"Unhealthy: the network is down: eth0 has no carrier; lte is not found. Check the cable and the switch, or the Wi-Fi.": {
+			Interfaces: Interfaces{{Name: "eth0"}, {Name: "lte", Missing: true}},
 		},
 		"Unhealthy for 35s: node does not answer. Init restarts it after a minute.": {
 			UptimeS: 100, Processes: []Process{ready("store"), {Name: "node", State: Silent, SinceS: 65}},

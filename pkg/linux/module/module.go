@@ -125,8 +125,8 @@ func (l *Loader) Coldplug(aliasFile string) error {
 	}
 }
 
-// loadFor loads the modules for devices, one by one in the order of the alias file. That is the order in which built-in
-// drivers start, so network cards and watchdogs get the same numbers at each boot.
+// loadFor loads the modules for devices, one by one in the order of the alias file. The kernel's build fixes that order,
+// so network cards and watchdogs get the same numbers at each boot.
 func (l *Loader) loadFor(aliasFile string, modaliases []string) error {
 	blacklist := l.blacklist()
 	var modules []string

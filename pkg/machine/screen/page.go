@@ -164,7 +164,7 @@ func connection(links status.Interfaces) fact {
 		return fact{"Wi-Fi", green, "connected"}
 	case slices.ContainsFunc(links, isWiFi):
 		return fact{"Wi-Fi", red, "not connected"}
-	case len(links) == 0:
+	case !links.AnyFound():
 		return fact{"Cable", red, "no network card"}
 	}
 	return fact{"Cable", red, "not connected"}

@@ -86,6 +86,7 @@ func TestAdvice(t *testing.T) {
 		{"IPv6 only", true, func(s *status.Status) { s.Addresses = s.Addresses[:1] }, `Address 2001:db8::7 `},
 		{"Wi-Fi", true, func(s *status.Status) { s.Interfaces[1].WiFi = true }, `nothing to do.* Wi-Fi connected`},
 		{"no Wi-Fi", false, func(s *status.Status) { s.Interfaces[1] = status.Interface{WiFi: true} }, `NO NETWORK Check that the Wi-Fi.* Wi-Fi not connected`},
+		{"no card", false, func(s *status.Status) { s.Interfaces = status.Interfaces{{Missing: true}} }, `NO NETWORK .* Cable no network card`},
 		{"no address", false, func(s *status.Status) { s.Addresses = nil }, `HAS A PROBLEM Check that the router.* Address none`},
 		{"starting", false, func(s *status.Status) { s.UptimeS = 20 }, `IS STARTING Wait`},
 		{"on trial", false, func(s *status.Status) { s.Trial = &status.Trial{} }, `BEING UPDATED Leave it switched on`},
