@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
@@ -84,7 +85,8 @@ func (m *merger) checkInterfaces(c Cairn) {
 	}
 	for _, name := range names {
 		i := all[name]
-		switch parent, id := VLAN(name); {
+		parent, id := VLAN(name)
+		switch {
 		case parent != "" && (!validVLAN(id) || i.kinds() > 0):
 			m.refuse(at(name), "this name means a VLAN on "+parent+": it needs an ID from 1 to 4094, and no mac, driver, bond or bridge")
 		case name == Others && (i.kinds() > 0 || len(i.Addresses) > 0):
@@ -98,11 +100,26 @@ func (m *merger) checkInterfaces(c Cairn) {
 		case master[name] == "" && !carries[name] && !i.addressed():
 			m.refuse(at(name), "needs dhcp: true or addresses")
 		}
+		for _, card := range append(i.Members(), cmp.Or(parent, name)) {
+			m.checkCardName(at(name), card, all)
+		}
 		for _, lan := range prefixes(i.Addresses) {
 			if text := Overlap(lan, c.Networks()); text != "" {
 				m.warn(at(name), text)
 			}
 		}
+	}
+	m.checkCardName(m.at("cairn", "cluster", "node_interface"), c.Cluster.NodeInterface, all)
+}
+
+// udevName matches the usual names of systemd.net-naming-scheme(7), which owners know from other systems.
+var udevName = compiled(`^(en|wl|ww)([dopsP][0-9][a-z0-9]*|x[0-9a-f]{12})$`)
+
+// checkCardName warns of a name that neither the kernel nor one of all entries gives to an interface. The owner's own
+// commands may give it, so it is no error.
+func (m *merger) checkCardName(at place, name string, all map[string]Interface) {
+	if name != "" && all[name].kinds() == 0 && udevName().MatchString(name) {
+		m.warn(at, "no card will be named "+name+": Cairn keeps the kernel's names, such as eth0 and wlan0; write that name, or choose the card by mac")
 	}
 }
 
