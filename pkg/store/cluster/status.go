@@ -34,8 +34,9 @@ func (a *api) status(ctx context.Context, ask bool) storeapi.Status {
 	case r.leader == a.member.ID():
 		s.Phase, s.Message = "starting", "this member leads and opens the database"
 	case r.leader == 0:
-		s.Phase, s.Message = "no-leader", "no quorum of the voters can be reached: start the other servers; if they have new addresses, run `cairnctl cluster reconnect ADDRESS`; if they are lost, see `cairnctl store recover`"
+		s.Phase = "no-leader"
 		a.addMembers(ctx, &s)
+		s.Message = cmp.Or(s.Message, whyNoLeader(s))
 	default:
 		s.Phase = "follower"
 		if ask {
@@ -43,6 +44,14 @@ func (a *api) status(ctx context.Context, ask bool) storeapi.Status {
 		}
 	}
 	return s
+}
+
+// whyNoLeader returns the message of a member that knows no leader.
+func whyNoLeader(s storeapi.Status) string {
+	if alone := len(s.Members) == 1 && s.Members[0].ID == s.ID; alone {
+		return "this server is the only member, and has not become the leader yet"
+	}
+	return "no quorum of the voters can be reached: start the other servers; if they have new addresses, run `cairnctl cluster reconnect ADDRESS`; if they are lost, see `cairnctl store recover`"
 }
 
 // leaderStatus adds what only the leader knows.
