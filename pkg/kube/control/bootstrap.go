@@ -3,6 +3,7 @@ package control
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
@@ -10,6 +11,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/cluster/join"
@@ -64,9 +66,37 @@ func bindings() []rbacv1.ClusterRoleBinding {
 	}
 }
 
-// bootstrap creates the objects that Cairn's own parts need. Every server does it at every start. The first server of the cluster also makes
-// the tokens and settings.
+// bootstrap repeats createObjects for as long as the apiserver is too busy. A new start would be no quicker: the node runs by then.
 func (p *plane) bootstrap(ctx context.Context) error {
+	warn := p.warnings.about("bootstrap")
+	defer warn("")
+	for {
+		err := p.createObjects(ctx)
+		if !tooBusy(err) {
+			return err
+		}
+		p.log.Warn("the apiserver is busy; trying again", "error", err)
+		warn("the API server is busy: " + err.Error())
+		if err := retry.Pause(ctx, time.Second); err != nil {
+			return err
+		}
+	}
+}
+
+// tooBusy reports whether a request failed only because the apiserver had no time for it.
+func tooBusy(err error) bool {
+	switch apierrors.ReasonForError(err) {
+	case metav1.StatusReasonTimeout, metav1.StatusReasonServerTimeout, metav1.StatusReasonTooManyRequests, metav1.StatusReasonServiceUnavailable:
+		return true
+	case metav1.StatusReasonForbidden: // an admission plugin has waited 10 s for its policies to compile, which /readyz does not wait for
+		return strings.Contains(err.Error(), "not yet ready to handle request")
+	}
+	return utilnet.IsTimeout(err)
+}
+
+// createObjects creates the objects that Cairn's own parts need. Every server does it at every start. The first server of the cluster also
+// makes the tokens and settings.
+func (p *plane) createObjects(ctx context.Context) error {
 	o, client := p.options, p.client
 	// The apiserver makes it too, but a moment later. The lease is in it, and a failed attempt to take that would delay the start by 2 s.
 	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: leaseNamespace}}

@@ -248,6 +248,20 @@ func TestFrontHoldsRequests(t *testing.T) {
 	}
 }
 
+func TestAbandonedRequestDoesNotReachKubernetes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFront(testOptions(), slog.New(slog.DiscardHandler))
+		f.starting.Store(true)
+		ctx, cancel := context.WithTimeout(t.Context(), holdLimit/2)
+		defer cancel()
+		w := httptest.NewRecorder()
+		f.wrap(http.NotFoundHandler()).ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodGet, "/readyz", nil))
+		if w.Code != http.StatusServiceUnavailable {
+			t.Errorf("status %d; want the front's %d", w.Code, http.StatusServiceUnavailable)
+		}
+	})
+}
+
 func TestOnlyDistantClientsGetCompression(t *testing.T) {
 	f := &front{addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, pods: parsePrefixes("10.42.0.0/16", "fd42::/48")}
 	for remote, want := range map[string]string{
