@@ -82,6 +82,17 @@ func TestVMFirmware(t *testing.T) {
 	}
 }
 
+// TestVMStartupWeight looks at the CPU weight of a control plane that cannot finish its start: its datastore is not there.
+func TestVMStartupWeight(t *testing.T) {
+	lane.Require(t, "vm")
+	lane.Long(t, "pkg/boot/supervise")
+	m := newTestVM(t, builtImage(t), VMOptions{Config: []byte("cairn: {datastore: {endpoint: 'https://10.0.2.2:1'}}\n")})
+	power(t, m)
+	const weights = "cd /sys/fs/cgroup/cairn && cat control/cpu.weight node/cpu.weight"
+	prints(t, m, weights, `^500\n100\n$`)
+	prints(t, m, "cairnctl stop control >/dev/null && "+weights, `^100\n100\n$`)
+}
+
 // powerOff presses the power button and expects an orderly end.
 func powerOff(t *testing.T, m *VM) {
 	t.Helper()

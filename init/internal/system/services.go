@@ -49,6 +49,10 @@ const (
 	silenceLimit = time.Minute
 )
 
+// startFirst is the CPU weight of the store and the control plane while they start. Kubernetes ends an API server whose caches have not synced
+// after a minute. On one slow core, the processes that wait for it would take half of that minute, at every attempt.
+const startFirst = 500
+
 // services returns the supervised processes of a node with total bytes of memory. When memory runs out, the kernel
 // first kills pods (OOM scores 0 to 1000), then processes that restart quickly, and last those on which all others
 // depend.
@@ -79,6 +83,7 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			// otherwise glibc raises it with each large block that is freed, and keeps more memory.
 			Env: []string{"MALLOC_ARENA_MAX=1", "MALLOC_MMAP_THRESHOLD_=65536"}, ReadyTimeout: othersTimeout,
 			OOMScore: -970, MemoryLimit: memory{6, 48 * mib, 512 * mib}.of(total), GOGC: 30, StopGrace: 20 * time.Second,
+			StartupCPUWeight: startFirst,
 		},
 		{
 			Name: "containerd", Argv: []string{"/usr/bin/cairn-kube", "containerd", "--config", conf}, Notify: true, MainOnly: true,
@@ -90,6 +95,7 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			Env:          []string{"GODEBUG=adaptivestackstart=0"},
 			ReadyTimeout: 15 * time.Minute, // a very slow machine needs more than the usual five, and would need them again
 			OOMScore:     -950, MemoryLimit: memory{40, 200 * mib, 4096 * mib}.of(total), GOGC: 30, StopGrace: 15 * time.Second,
+			StartupCPUWeight: startFirst,
 		},
 		{
 			Name: "node", Argv: []string{"/usr/bin/cairn-kube", "node", "--config", conf}, Notify: true, After: []string{"join", "containerd"}, ReadyTimeout: othersTimeout,

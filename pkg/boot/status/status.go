@@ -247,7 +247,7 @@ const Silent = "silent"
 type Process struct {
 	Name     string  `json:"name"`
 	State    string  `json:"state"`             // a supervise.State, or Silent
-	SinceS   Seconds `json:"since_s,omitempty"` // when the state began, since power-on
+	SinceS   Seconds `json:"since_s,omitempty"` // when the state began, or a run of failed starts; since power-on
 	PID      int     `json:"pid,omitempty"`
 	Restarts int     `json:"restarts"`
 	StartedS Seconds `json:"started_s,omitempty"` // last start, since power-on

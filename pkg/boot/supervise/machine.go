@@ -23,6 +23,9 @@ const (
 	Stopped  State = "stopped"  // by an operator or a shutdown; stays so until told to start
 )
 
+// tries reports whether s is one of the two states between which a service goes back and forth until it is ready.
+func (s State) tries() bool { return s == Starting || s == Backoff }
+
 // Restart delays. The first one is short, so that a single crash costs pods and operators nothing.
 const (
 	quickDelay   = 200 * time.Millisecond

@@ -181,6 +181,17 @@ func TestKilledServiceIsRestarted(t *testing.T) {
 	}
 }
 
+func TestCrashLoopCountsFromItsFirstStart(t *testing.T) {
+	w := run(t, service("control", "mute"))
+	first := w.process("control", "started", func(p status.Process) bool { return p.PID != 0 })
+	if err := syscall.Kill(first.PID, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	if again := w.process("control", "started again", func(p status.Process) bool { return p.Restarts == 1 }); again.SinceS != first.SinceS {
+		t.Errorf("it starts since %s; want %s", again.SinceS, first.SinceS)
+	}
+}
+
 func TestStopIsInReverseOrder(t *testing.T) {
 	w := run(t, service("store", "good"), service("control", "good", "store"), service("node", "good", "control"))
 	w.ready("node")

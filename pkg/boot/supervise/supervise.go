@@ -60,6 +60,8 @@ type Service struct {
 	MemoryLimit int64         // bytes, given as GOMEMLIMIT; 0: none. A hint to Go's collector, no hard limit
 	GOGC        int           // percent, at the start; 0: unset. See pkg/linux/gcpace
 	StopGrace   time.Duration // from SIGTERM to SIGKILL; 0: 10 s
+	// StartupCPUWeight is the cpu.weight of the service from each start until it is ready. 0: the same as later, 100.
+	StartupCPUWeight int
 	// MainOnly confines SIGKILL to the main process. containerd needs it: its shims live in its cgroup, and they and
 	// their pods outlive its restart.
 	MainOnly bool

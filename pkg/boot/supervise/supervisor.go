@@ -132,7 +132,10 @@ func (s *Supervisor) do(u *unit, event func(now time.Duration) ([]action, error)
 		s.opt.Logf("supervise: %v", err)
 	}
 	if u.m.state != before {
-		u.since = s.opt.Since()
+		if crashLoop := before.tries() && u.m.state.tries(); !crashLoop {
+			u.since = s.opt.Since()
+		}
+		s.warn(u, "set CPU weight", u.group.SetCPUWeight(u.cpuWeight()))
 		s.changes = append(s.changes, u.describe())
 		s.nudge()
 	}

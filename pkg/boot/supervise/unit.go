@@ -24,7 +24,7 @@ import (
 // unit is a service with its resources. Supervisor.mu guards the first fields up to oomSaid; the rest never changes.
 type unit struct {
 	m       *machine
-	since   time.Duration // when m's state began
+	since   time.Duration // when m's state began, or its run of failed starts
 	proc    *reaper.Process
 	stream  *stream // of proc
 	oomErr  error
@@ -96,6 +96,14 @@ func (u *unit) env(opt Options) []string {
 		env = append(env, fmt.Sprintf("GOGC=%d", u.m.svc.GOGC))
 	}
 	return append(env, u.m.svc.Env...) // last: exec takes the last of equal names
+}
+
+// cpuWeight returns the cpu.weight for the service's state.
+func (u *unit) cpuWeight() int {
+	if u.m.state == Starting && u.m.svc.StartupCPUWeight > 0 {
+		return u.m.svc.StartupCPUWeight
+	}
+	return cgroup.DefaultCPUWeight
 }
 
 // kill ends the service by force.

@@ -82,19 +82,24 @@ func (t *Tree) Protect(size int64) error {
 	}
 	var errs []error
 	for file, value := range map[string]string{"memory.low": strconv.FormatInt(size, 10), "cpu.weight": weight} {
-		f, err := os.OpenFile(filepath.Join(t.dir, file), os.O_WRONLY, 0)
-		if errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if err == nil {
-			_, err = f.WriteString(value)
-			err = errors.Join(err, f.Close())
-		}
-		if err != nil {
+		if err := set(filepath.Join(t.dir, file), value); err != nil {
 			errs = append(errs, fmt.Errorf("protect the system's processes: %w", err))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// set writes a controller's file. It does nothing if the controller is not enabled.
+func set(path, value string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, 0)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteString(value)
+	return errors.Join(err, f.Close())
 }
 
 func mkdir(dir string) error {
@@ -130,6 +135,17 @@ func (g *Group) Open() (*os.File, error) {
 		return nil, fmt.Errorf("open cgroup: %w", err)
 	}
 	return f, nil
+}
+
+// DefaultCPUWeight is the cpu.weight of a new group.
+const DefaultCPUWeight = 100
+
+// SetCPUWeight sets the group's share of busy processors among the other groups, from 1 to 10000. Without the cpu controller it does nothing.
+func (g *Group) SetCPUWeight(weight int) error {
+	if g == nil {
+		return nil
+	}
+	return set(filepath.Join(g.dir, "cpu.weight"), strconv.Itoa(weight))
 }
 
 // Memory returns memory.current and memory.peak in bytes, or 0 if the kernel does not know them.
