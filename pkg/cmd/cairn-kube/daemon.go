@@ -30,6 +30,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/node"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
+	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -191,7 +192,7 @@ func (d *daemon) ready() error { return d.notify("READY=1") }
 
 // status tells init, and by it the machine's owner, what is being waited for.
 func (d *daemon) status(message string) {
-	if err := d.notify("STATUS=" + message); err != nil {
+	if err := d.notify(notify.Status(message)); err != nil {
 		d.log.Warn("notify status", "error", err)
 	}
 }

@@ -104,7 +104,8 @@ func (d *daemon) obtainNode(ctx context.Context, bootstrap tls.Certificate, serv
 			Bootstrap: func(context.Context) (tls.Certificate, error) { return bootstrap, nil },
 			Floor:     d.floor, Log: d.log,
 		})
-		if err == nil || ctx.Err() != nil {
+		// A denial is the whole cluster's answer. In the status, the errors of other servers would leave no room for its reason.
+		if err == nil || errors.Is(err, nodecert.ErrDenied) || ctx.Err() != nil {
 			return err
 		}
 		problems = append(problems, err)

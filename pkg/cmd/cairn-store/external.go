@@ -47,7 +47,7 @@ func serveExternal(ctx context.Context, d config.Datastore, socket string, log *
 			return say(daemon.SdNotifyReady)
 		},
 		Status: func(message string) {
-			if err := say("STATUS=" + message); err != nil {
+			if err := say(notify.Status(message)); err != nil {
 				log.Warn("store: notify status", "error", err)
 			}
 		},

@@ -7,6 +7,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/store"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 )
@@ -24,7 +25,7 @@ func runOrGoBack(ctx context.Context, c cluster.Config) error {
 	lost, err := cluster.GoBack(ctx, c.Dir, other, c.Logger)
 	if err != nil {
 		c.Logger.Error("store: it does not start", "error", err)
-		if _, notifyErr := daemon.SdNotify(false, "STATUS="+err.Error()); notifyErr != nil {
+		if _, notifyErr := daemon.SdNotify(false, notify.Status(err.Error())); notifyErr != nil {
 			c.Logger.Warn("store: notify status", "error", notifyErr)
 		}
 		<-ctx.Done()

@@ -134,7 +134,7 @@ func tellWaiting(ctx context.Context, adminSocket string, log *slog.Logger) {
 	said := ""
 	say := func(message string) {
 		said = message
-		if _, err := daemon.SdNotify(false, "STATUS="+message); err != nil {
+		if _, err := daemon.SdNotify(false, notify.Status(message)); err != nil {
 			log.Warn("store: notify status", "error", err)
 		}
 	}

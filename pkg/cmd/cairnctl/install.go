@@ -25,6 +25,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/install"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
+	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -77,7 +78,7 @@ func installCommand(n node) *cobra.Command {
 // reportToInit returns err. If init runs this command, it also shows err in the status.
 func reportToInit(err error) error {
 	if err != nil {
-		_, _ = daemon.SdNotify(false, "STATUS="+strings.Join(strings.Fields(err.Error()), " ")) // the console has it, too
+		_, _ = daemon.SdNotify(false, notify.Status(err.Error())) // the console has it, too
 	}
 	return err
 }

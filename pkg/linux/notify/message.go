@@ -27,6 +27,13 @@ const maxDatagram = 4096
 // maxStatus limits the text of STATUS= in bytes.
 const maxStatus = 256
 
+// Status returns the notification that sets a process's status to text. It joins the lines of text, which would otherwise count as further
+// assignments, and shortens it to what one notification holds.
+func Status(text string) string {
+	message := "STATUS=" + strings.Join(strings.Fields(text), " ")
+	return strings.ToValidUTF8(message[:min(len(message), maxDatagram)], "")
+}
+
 // Parse reads a notification: newline-separated NAME=VALUE assignments.
 func Parse(data []byte) (Message, error) {
 	if len(data) == 0 {

@@ -118,3 +118,16 @@ func receive[T any](t *testing.T, c <-chan T) T {
 		panic("unreachable")
 	}
 }
+
+func TestStatus(t *testing.T) {
+	for text, want := range map[string]string{
+		"":                               "",
+		"one error\nanother":             "one error another",
+		"the server said\nREADY=1":       "the server said READY=1",
+		strings.Repeat("é", maxDatagram): strings.Repeat("é", maxStatus/2),
+	} {
+		if got, err := Parse([]byte(Status(text))); err != nil || got != (Message{Status: want, HasStatus: true}) {
+			t.Errorf("%.30q arrives as %+v, %v; want only the status %q", text, got, err, want)
+		}
+	}
+}
