@@ -101,6 +101,9 @@ func printBackup(w io.Writer, r backupResult) error {
 	for _, v := range r.Volumes {
 		fmt.Fprintf(w, "It has the files of the claim %s, %s.\n", v, mebibytes(v.UsedBytes))
 	}
+	if len(r.Volumes) == 0 {
+		fmt.Fprintf(w, "It has the files of no volume. A claim opts in with the annotation %s=true.\n", clustervolumes.BackupAnnotation)
+	}
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(w, "Warning: %s\n", warning)
 	}

@@ -70,3 +70,17 @@ func TestJoinHost(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupWithoutVolumesSaysSo(t *testing.T) {
+	for _, all := range [][]backup.Volume{nil, {{Namespace: "shop", Claim: "db"}}} {
+		var r backupResult
+		r.Volumes = all
+		var out strings.Builder
+		if err := printBackup(&out, r); err != nil {
+			t.Fatal(err)
+		}
+		if says := strings.Contains(out.String(), volumes.BackupAnnotation); says != (all == nil) {
+			t.Errorf("with the volumes %v it prints:\n%s", all, &out)
+		}
+	}
+}
