@@ -252,7 +252,7 @@ func checkEvidence(t *testing.T, all []history.Evidence, passed *regexp.Regexp) 
 func (u *upgrader) await(t *testing.T, limit time.Duration, what string, cond func(upgradeStatus) error) upgradeStatus {
 	t.Helper()
 	var last upgradeStatus
-	ctx, cancel := whileOn(within(t, limit), u.VM) // QEMU itself crashes now and then
+	ctx, cancel := whileOn(within(t, limit), u.VM)
 	defer cancel()
 	err := pollSlowly(ctx, what, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)

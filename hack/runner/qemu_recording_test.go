@@ -225,7 +225,7 @@ func (r *recording) boot(t *testing.T, n int) {
 // bootOnce starts a machine from a disk that it does not change, and returns the groups of the first console line that matches. args
 // are further options of QEMU.
 //
-// The machine has one processor: over hundreds of boots, two would run into QEMU's races. See "QEMU" in hack/README.md.
+// The machine has one processor: over hundreds of boots, two would run into a race in QEMU. See "QEMU" in hack/README.md.
 func bootOnce(ctx context.Context, path string, line *regexp.Regexp, args ...string) (groups []string, err error) {
 	m, err := vm.Start(ctx, vm.Config{Disk: path, Snapshot: true, MemoryMiB: 1024, CPUs: 1, Watchdog: true, Args: args})
 	if err != nil {

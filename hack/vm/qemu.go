@@ -12,12 +12,20 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
-// qemuPackages are what an installation consists of.
-var qemuPackages = []string{"qemu-system-x86", "qemu-system-arm", "seabios", "ipxe-qemu", "libfaketime"}
+// qemuPackages are what an installation consists of. apt takes a dependency from the backports only if it is named so.
+var qemuPackages = []string{
+	"qemu-system-x86/" + debian.Backports,
+	"qemu-system-arm/" + debian.Backports,
+	"qemu-system-common/" + debian.Backports,
+	"qemu-system-data/" + debian.Backports,
+	"seabios/" + debian.Backports,
+	"ipxe-qemu",
+	"libfaketime",
+}
 
-// installation is QEMU from the Debian release that images are made of, unpacked in the build cache.
+// installation is QEMU from the backports of the Debian release that images are made of, unpacked in the build cache.
 //
-// Debian 12 and 13 thus run the same QEMU. Debian 12's own, 7.2, crashes an emulated PC more often: see "QEMU" in hack/README.md.
+// Debian 12 and 13 thus run the same QEMU. Their own, 7.2 and 10.0, crash an emulated PC more often: see "QEMU" in hack/README.md.
 type installation struct {
 	root      string // of the unpacked packages
 	libraries string // the folder of the build machine's architecture in its usr/lib

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,11 +14,11 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 )
 
-// hello says "hello" at the serial port and halts.
-func hello() []byte {
+// say returns code that prints a line at the serial port and halts.
+func say(line string) []byte {
 	var code []byte
 	code = append(code, 0xba, 0xf8, 0x03) // mov dx,0x3f8
-	for _, c := range []byte("hello\n") {
+	for _, c := range []byte(line + "\n") {
 		code = append(code, 0xb0, c, 0xee) // mov al,c; out dx,al
 	}
 	code = append(code, 0xf4, 0xeb, 0xfd) // hlt; jmp
@@ -27,7 +28,7 @@ func hello() []byte {
 func TestMachine(t *testing.T) {
 	lane.Require(t, "vm")
 	disk := filepath.Join(t.TempDir(), "disk,1")
-	if err := os.WriteFile(disk, bootDisk(hello()), 0o600); err != nil {
+	if err := os.WriteFile(disk, bootDisk(say("hello")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
@@ -63,6 +64,52 @@ func TestMachine(t *testing.T) {
 	}
 	if got := strings.Count(out.String(), "hello"); got != 2 {
 		t.Errorf("console writer saw hello %d times; want 2", got)
+	}
+}
+
+// remapCode is a boot sector for two processors. The second switches a PCI device's memory on and off, as Linux does while it boots, and
+// then says "done". The first reads a constant register meanwhile, and says "wrong" if it changes. QEMU's emulation checks no segment
+// limits, so real mode reaches all addresses.
+func remapCode() []byte {
+	first := []byte{
+		0xfa, 0x31, 0xc0, 0x8e, 0xd8, // cli; xor ax,ax; mov ds,ax
+		0x66, 0xc7, 0x06, 0x00, 0x80, 0xea, 0x00, 0x7d, 0x00, // put "jmp 0:0x7d00" at 0x8000
+		0xa2, 0x04, 0x80, // and its last byte
+		0x67, 0x66, 0xc7, 0x05, 0x00, 0x03, 0xe0, 0xfe, 0x00, 0x45, 0x0c, 0x00, // APIC: reset the other processor
+		0x67, 0x66, 0xc7, 0x05, 0x00, 0x03, 0xe0, 0xfe, 0x08, 0x46, 0x0c, 0x00, // APIC: start it at 0x8000
+		0x67, 0x66, 0x81, 0x3d, 0x00, 0x00, 0xd0, 0xfe, 0x01, 0xa2, 0x86, 0x80, // cmp dword [0xfed00000],0x8086a201: the HPET's ID
+		0x74, 0xf2, // je to the cmp
+	}
+	second := []byte{
+		0x66, 0xb8, 0x04, 0x08, 0x00, 0x80, // mov eax,0x80000804: the command register of 00:01.0
+		0xba, 0xf8, 0x0c, 0x66, 0xef, // mov dx,0xcf8; out dx,eax
+		0xb2, 0xfc, 0xb9, 0x00, 0x10, // mov dl,0xfc; mov cx,4096
+		0x34, 0x02, 0xee, 0xe2, 0xfb, // xor al,2; out dx,al; loop to the xor
+	}
+	code := make([]byte, 0x100)
+	copy(code, append(first, say("wrong")...))
+	return slices.Concat(code, second, say("done"))
+}
+
+// TestMemoryMapChanges fails with QEMU 10.0, which then reads from the wrong device or aborts. See "QEMU" in hack/README.md.
+func TestMemoryMapChanges(t *testing.T) {
+	lane.Require(t, "vm")
+	if KVM(t.Context()) {
+		t.Skip("tests QEMU's emulation, and this machine has KVM")
+	}
+	disk := filepath.Join(t.TempDir(), "disk")
+	if err := os.WriteFile(disk, bootDisk(remapCode()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	m, err := Start(ctx, Config{Disk: disk, MemoryMiB: 64})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Kill()
+	if said, err := m.WaitConsole(ctx, regexp.MustCompile(`done|wrong`)); err != nil || said.Text != "done" {
+		t.Errorf("the guest says %q, %v; want done", said.Text, err)
 	}
 }
 
