@@ -24,7 +24,8 @@ type Console struct {
 	mu      sync.Mutex // guards all below
 	lines   []Line
 	partial strings.Builder
-	changed chan struct{} // closed and replaced at each new line
+	changed chan struct{} // closed and replaced at each new line, and by end
+	ended   bool          // the machine is off, so no more lines come
 }
 
 // NewConsole returns a Console that copies what it receives to w, which may
@@ -52,8 +53,7 @@ func (c *Console) Write(p []byte) (int, error) {
 		c.lines = append(c.lines, Line{line, now})
 		c.partial.Reset()
 		rest = after
-		close(c.changed)
-		c.changed = make(chan struct{})
+		c.wake()
 	}
 	if c.w == nil {
 		return len(p), nil
@@ -61,18 +61,35 @@ func (c *Console) Write(p []byte) (int, error) {
 	return c.w.Write(p)
 }
 
+// end tells Wait that the machine is off.
+func (c *Console) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.ended = true
+	c.wake()
+}
+
+// wake makes Wait look again. The caller holds c.mu.
+func (c *Console) wake() {
+	close(c.changed)
+	c.changed = make(chan struct{})
+}
+
 // Wait returns the first whole line, from line number from on, that matches
-// re, with its number. It waits until there is one or ctx ends; the error
-// then shows the last lines.
+// re, with its number. It fails if the machine goes off or ctx ends before
+// there is one; the error then shows the last lines.
 func (c *Console) Wait(ctx context.Context, re *regexp.Regexp, from int) (Line, int, error) {
 	for {
 		c.mu.Lock()
-		lines, changed := c.lines, c.changed
+		lines, changed, ended := c.lines, c.changed, c.ended
 		c.mu.Unlock()
 		for ; from < len(lines); from++ {
 			if re.MatchString(lines[from].Text) {
 				return lines[from], from, nil
 			}
+		}
+		if ended {
+			return Line{}, 0, fmt.Errorf("wait for %q on the console: the machine is off; its end:\n%s", re, c.Tail(25))
 		}
 		select {
 		case <-ctx.Done():

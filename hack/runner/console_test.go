@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -36,6 +37,20 @@ func TestConsole(t *testing.T) {
 		}
 		if !strings.Contains(copied.String(), "\x1b[0mnet") {
 			t.Errorf("the copy lost bytes: %q", copied.String())
+		}
+	})
+}
+
+func TestConsoleOfAMachineThatGoesOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewConsole(nil)
+		fmt.Fprintln(c, "QEMU: signal: aborted")
+		time.AfterFunc(time.Second, c.end)
+		if _, _, err := c.Wait(t.Context(), regexp.MustCompile(`Ready`), 0); err == nil || !strings.Contains(err.Error(), "aborted") {
+			t.Errorf("Wait for a line that never comes = %v; want an error that shows the console's end", err)
+		}
+		if _, _, err := c.Wait(t.Context(), regexp.MustCompile(`aborted`), 0); err != nil {
+			t.Errorf("Wait for the last line: %v", err)
 		}
 	})
 }

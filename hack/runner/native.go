@@ -70,6 +70,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	}
 	go func() {
 		defer close(m.done)
+		defer m.console.end()
 		exit, err := m.node.Wait(context.WithoutCancel(ctx))
 		if err != nil {
 			fmt.Fprintf(m.console, "%s ended: %s, and was not cleaned up: %v\n", o.Name, exit, err)

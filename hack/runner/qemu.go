@@ -216,6 +216,7 @@ func (m *VM) Start(ctx context.Context) error {
 	m.pulled.Store(false)
 	go func(console *Console, done chan struct{}) {
 		defer close(done)
+		defer console.end()
 		if err := machine.Wait(context.WithoutCancel(ctx)); err != nil && !m.pulled.Load() {
 			fmt.Fprintf(console, "%s: QEMU: %v\n", m.o.Name, err)
 		}
