@@ -37,8 +37,13 @@ func isShort(c *Config, text string) bool {
 
 // checkTokens refuses an owner's short tokens. In a config file of k3OS, which allowed them, it warns.
 func (m *merger) checkTokens(c *Config) {
-	if c.Cairn.ServerURL != "" && c.Cairn.Token != "" && !strings.HasPrefix(c.Cairn.Token, "K10") {
-		m.warn(m.at("cairn", "token"), "a plain secret does not prove which server answers; prefer the token that `cairnctl token show` prints")
+	if t, err := token.Parse(c.Cairn.Token); err == nil && c.Cairn.ServerURL != "" {
+		switch {
+		case t.Plain():
+			m.warn(m.at("cairn", "token"), "a plain secret does not prove which server answers; prefer the token that `cairnctl token show` prints")
+		case t.Truncated():
+			m.warn(m.at("cairn", "token"), "the end of the token is missing, so the server will refuse it; copy it again, whole")
+		}
 	}
 	for _, t := range firstTokens {
 		if m.owners && isShort(c, t.of(c)) {

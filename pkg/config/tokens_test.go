@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 )
 
@@ -74,6 +75,10 @@ func TestWarnings(t *testing.T) {
 		{"server publishes", "cairn: {labels: {" + PublishLabel + ": 'true'}}\n", "", nil},
 		{"joins with a short one", "cairn: {server_url: 'https://a', token: hunter2}\n", "", []string{"seed:1: cairn.token: a plain secret"}},
 		{"joins with a whole one", "cairn: {server_url: 'https://a', token: '" + pin + "::server:hunter2'}\n", "", nil},
+		{"joins with a truncated one", "cairn: {server_url: 'https://a', token: '" + pin + "::agent:" + strings.Repeat("a", 31) + "'}\n", "",
+			[]string{"seed:1: cairn.token: the end of the token is missing"}},
+		{"joins with a generated one", "cairn: {server_url: 'https://a', token: '" + pin + "::agent:" + token.Derive(nil, nil) + "'}\n", "", nil},
+		{"joins with a chosen one", "cairn: {server_url: 'https://a', token: '" + pin + "::config:1234567890123456'}\n", "", nil},
 		{"short", "k3os: {token: hunter2}\n", "", []string{"seed:1: k3os.token: it admits servers"}},
 		{"line", "#\n", "cairn.token=1234567890123456", []string{"kernel command line: cairn.token: every process"}},
 		{"agents' in the line", "#\n", "cairn.agent_token=1234567890123456", []string{"kernel command line: cairn.agent_token: every process"}},

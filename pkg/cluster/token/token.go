@@ -99,6 +99,15 @@ func checkSecret(secret string) error {
 // Plain reports whether the token is only a secret.
 func (t Token) Plain() bool { return t.Pin == "" }
 
+// Truncated reports whether the cluster made the token's secret, and its end is missing. A secret that a person chose has any length.
+func (t Token) Truncated() bool {
+	switch t.ID {
+	case "", Config, ConfigAgent, "server", "node": // the last two are the ids of k3s
+		return false
+	}
+	return len(t.Secret) < base32.StdEncoding.EncodedLen(secretBytes)
+}
+
 // String returns the text that Parse reads. It holds the secret.
 func (t Token) String() string {
 	if t.Plain() {
