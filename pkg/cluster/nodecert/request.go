@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/cairn-os/cairn/pkg/cluster/discovery"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 )
 
@@ -125,7 +126,9 @@ func (o Options) connect(by tls.Certificate) (kubernetes.Interface, func(), erro
 		roots.AddCert(c)
 	}
 	transport := &http.Transport{
-		DialContext: (&net.Dialer{Timeout: requestTimeout}).DialContext,
+		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+			return discovery.Dial(ctx, &net.Dialer{Timeout: requestTimeout}, address)
+		},
 		TLSClientConfig: &tls.Config{
 			RootCAs: roots, Time: o.now, MinVersion: tls.VersionTLS12, ServerName: serverName,
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &by, nil },
