@@ -49,6 +49,8 @@ On an agent the backup has only that machine's volumes and configuration. See "c
 type backupResult struct {
 	backup.Summary
 	File string `json:"file"`
+	// NotOptedIn are the claims, as NAMESPACE/NAME, that have files on this machine and have not asked for backups.
+	NotOptedIn []string `json:"not_opted_in,omitempty"`
 }
 
 func backupCommand(n node) *cobra.Command {
@@ -74,6 +76,7 @@ func backupCommand(n node) *cobra.Command {
 		if err != nil {
 			return r, err
 		}
+		r.NotOptedIn = n.claimsNotOptedIn()
 		write := func(w io.Writer) (err error) {
 			r.Summary, err = n.writeBackup(ctx, w, to, cmd.ErrOrStderr())
 			return err
@@ -101,8 +104,11 @@ func printBackup(w io.Writer, r backupResult) error {
 	for _, v := range r.Volumes {
 		fmt.Fprintf(w, "It has the files of the claim %s, %s.\n", v, mebibytes(v.UsedBytes))
 	}
-	if len(r.Volumes) == 0 {
-		fmt.Fprintf(w, "It has the files of no volume. A claim opts in with the annotation %s=true.\n", clustervolumes.BackupAnnotation)
+	for _, claim := range r.NotOptedIn {
+		fmt.Fprintf(w, "The files of the claim %s are not included.\n", claim)
+	}
+	if len(r.Volumes) == 0 || len(r.NotOptedIn) > 0 {
+		fmt.Fprintf(w, "A volume is backed up only if its claim has the annotation %s=true.\n", clustervolumes.BackupAnnotation)
 	}
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(w, "Warning: %s\n", warning)
@@ -238,6 +244,17 @@ func (n node) addVolumes(h *backup.Header) error {
 		}
 	}
 	return err
+}
+
+// claimsNotOptedIn returns backupResult.NotOptedIn.
+func (n node) claimsNotOptedIn() (claims []string) {
+	list, _ := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath)) // addVolumes reports the error
+	for _, v := range list.Volumes {
+		if v.Node == list.Node && !v.Backup {
+			claims = append(claims, v.ClaimName())
+		}
+	}
+	return claims
 }
 
 // addSnapshot has the store take a snapshot, which s reads when it is written.

@@ -84,3 +84,22 @@ func TestBackupWithoutVolumesSaysSo(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupNamesClaimsThatHaveNotOptedIn(t *testing.T) {
+	n := node{paths{root: t.TempDir()}}
+	list := volumes.List{Node: "a", Volumes: []volumes.Volume{
+		{Node: "a", Namespace: "shop", Claim: "db", Backup: true},
+		{Node: "a", Namespace: "shop", Claim: "receipts"},
+		{Node: "b", Namespace: "shop", Claim: "elsewhere"},
+	}}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(n.root+volumes.ListPath), 0o700), list.Save(n.root+volumes.ListPath)); err != nil {
+		t.Fatal(err)
+	}
+	r := backupResult{NotOptedIn: n.claimsNotOptedIn()}
+	r.Volumes = []backup.Volume{{Namespace: "shop", Claim: "db"}}
+	var out strings.Builder
+	const want = "shop/receipts are not included.\nA volume is backed up only if"
+	if err := printBackup(&out, r); err != nil || len(r.NotOptedIn) != 1 || !strings.Contains(out.String(), want) {
+		t.Errorf("it prints\n%s%v; want only %q", &out, err, want)
+	}
+}
