@@ -155,6 +155,7 @@ func (a *applier) apply(cmd *cobra.Command) error {
 		}
 	}
 	if a.reboot {
+		fmt.Fprintln(cmd.ErrOrStderr(), "Restarting now.")
 		return a.do(cmd.Context(), initctl.Request{Verb: initctl.VerbReboot})
 	}
 	if a.try > 0 { // before the network may be gone

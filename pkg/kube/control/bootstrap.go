@@ -88,7 +88,7 @@ func tooBusy(err error) bool {
 	switch apierrors.ReasonForError(err) {
 	case metav1.StatusReasonTimeout, metav1.StatusReasonServerTimeout, metav1.StatusReasonTooManyRequests, metav1.StatusReasonServiceUnavailable:
 		return true
-	case metav1.StatusReasonForbidden: // an admission plugin has waited 10 s for its policies to compile, which /readyz does not wait for
+	case metav1.StatusReasonForbidden: // an admission plugin is not ready, although /readyz has passed
 		return strings.Contains(err.Error(), "not yet ready to handle request")
 	}
 	return utilnet.IsTimeout(err)

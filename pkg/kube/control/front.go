@@ -79,7 +79,7 @@ func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handl
 	}
 	switch {
 	case r.Context().Err() != nil: // Kubernetes would work on it and log four errors, while its start needs the processor
-		respondStatus(w, apierrors.NewServiceUnavailable("the client has given up"))
+		respondStatus(w, apierrors.NewServiceUnavailable("the request was canceled"))
 	case !ok:
 		f.sessions.serve(caller{}, w, r, next.ServeHTTP)
 	case !f.knows(who): // a thief can wait for a start, or cause one
