@@ -50,6 +50,11 @@ func TestNativeNewRouter(t *testing.T) {
 		s.router.serve(3, all...)
 		s.startAll()
 		s.works(t, time.Now())
+		for _, spec := range all {
+			if log := does(t, s.machine(spec.name), "cairnctl logs node --lines -1"); strings.Contains(log, "NodeIPs changed") {
+				t.Errorf("%s: kube-proxy started with the old address, and made the kubelet restart", spec.name)
+			}
+		}
 	})
 	t.Run("without multicast", s.testWithoutMulticast)
 }

@@ -112,7 +112,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if err != nil {
 		return err
 	}
-	n := &node{Options: o, log: log, admitted: make(chan struct{})}
+	n := &node{Options: o, log: log, begin: time.Now(), admitted: make(chan struct{})}
 	if n.addresses, err = nodeaddress.Choose(addresses, o.Settings.PodCIDRs); err != nil {
 		return err
 	}
@@ -137,6 +137,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 type node struct {
 	Options
 	log       *slog.Logger
+	begin     time.Time // when it started
 	client    kubernetes.Interface
 	balancer  *balancer.Balancer
 	admitted  chan struct{} // see awaitServer
@@ -148,7 +149,6 @@ type node struct {
 
 // parts returns everything that runs until the node stops.
 func (n *node) parts(ready func() error) map[string]func(context.Context) error {
-	begin := time.Now()
 	parts := map[string]func(context.Context) error{
 		"balancer":     n.balancer.Run,
 		"servers":      func(ctx context.Context) error { return followServers(ctx, n.log, n.client, n.setServers) },
@@ -164,7 +164,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"trash":        n.sweepTrash,
 		"images":       n.afterServer(foreignimage.Watcher{Node: n.Name, Containerd: n.Containerd, API: n.client, Log: n.log}.Run),
 		"readiness": func(ctx context.Context) error {
-			if err := n.awaitReady(ctx, begin); err != nil {
+			if err := n.awaitReady(ctx); err != nil {
 				return err
 			}
 			if err := ready(); err != nil {
@@ -275,8 +275,8 @@ func (n *node) keepAddress(ctx context.Context) error {
 	return nodeaddress.Watch(ctx, n.addresses, n.Interface, n.NodeIPs...)
 }
 
-// awaitReady waits until the kubelet is healthy and the cluster shows the node as Ready, by a report made after begin.
-func (n *node) awaitReady(ctx context.Context, begin time.Time) error {
+// awaitReady waits until the kubelet is healthy and the cluster shows the node as Ready, by a report made since the start.
+func (n *node) awaitReady(ctx context.Context) error {
 	return retry.Poll(ctx, 200*time.Millisecond, func(ctx context.Context) bool {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
@@ -284,21 +284,22 @@ func (n *node) awaitReady(ctx context.Context, begin time.Time) error {
 			return false
 		}
 		own, err := n.client.CoreV1().Nodes().Get(ctx, n.Name, metav1.GetOptions{})
-		return err == nil && isReady(own, begin, time.Now())
+		return err == nil && reportedReady(own, n.begin, time.Now()) == corev1.ConditionTrue
 	})
 }
 
-// isReady reports whether the kubelet said since begin that the node is Ready. The cluster may still have a report from before a reboot.
-func isReady(n *corev1.Node, begin, now time.Time) bool {
+// reportedReady returns the status of the Ready condition that the kubelet has reported since begin, or Unknown. The cluster may still
+// have a report from before a reboot.
+func reportedReady(n *corev1.Node, begin, now time.Time) corev1.ConditionStatus {
 	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			// Heartbeats are in whole seconds. If the clock was set back since begin, times cannot be compared. Round drops the
-			// monotonic clock.
-			fresh := !c.LastHeartbeatTime.Time.Before(begin.Truncate(time.Second)) || now.Round(0).Before(begin.Round(0))
-			return fresh && c.Status == corev1.ConditionTrue
+		// Heartbeats are in whole seconds. If the clock was set back since begin, times cannot be compared. Round drops the
+		// monotonic clock.
+		fresh := !c.LastHeartbeatTime.Time.Before(begin.Truncate(time.Second)) || now.Round(0).Before(begin.Round(0))
+		if c.Type == corev1.NodeReady && fresh {
+			return c.Status
 		}
 	}
-	return false
+	return corev1.ConditionUnknown
 }
 
 // Alive returns an error if the kubelet of this machine does not answer. It needs neither an API server nor containerd.

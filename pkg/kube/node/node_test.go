@@ -109,7 +109,7 @@ func TestRunParts(t *testing.T) {
 	}
 }
 
-func TestIsReady(t *testing.T) {
+func TestReportedReady(t *testing.T) {
 	begin := time.Date(2026, 11, 20, 12, 0, 0, 700e6, time.UTC)
 	node := func(status corev1.ConditionStatus, heartbeat time.Time) *corev1.Node {
 		return &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{
@@ -128,8 +128,8 @@ func TestIsReady(t *testing.T) {
 		{"not ready", node(corev1.ConditionFalse, begin.Add(time.Second)), begin.Add(time.Second), false},
 		{"the clock was set back", node(corev1.ConditionTrue, begin.Add(-time.Hour)), begin.Add(-59 * time.Minute), true},
 	} {
-		if got := isReady(tt.node, begin, tt.now); got != tt.want {
-			t.Errorf("%s: isReady = %t; want %t", tt.name, got, tt.want)
+		if got := reportedReady(tt.node, begin, tt.now) == corev1.ConditionTrue; got != tt.want {
+			t.Errorf("%s: ready = %t; want %t", tt.name, got, tt.want)
 		}
 	}
 }
