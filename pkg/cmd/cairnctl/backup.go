@@ -226,10 +226,8 @@ func (n node) addVolumes(h *backup.Header) error {
 		}
 		one := backup.Volume{Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Path: v.Path}
 		_, missing := os.Stat(filepath.Join(n.root, v.Path))
-		// For some minutes after a new hostname, a volume on this machine's own disk is still bound to the old name.
-		onDataDisk := missing == nil && filepath.Dir(v.Path) == clustervolumes.Dir
-		isOwn := v.Node == list.Node || onDataDisk
-		if v.Node != list.Node && onDataDisk {
+		isOwn := isOwnVolume(n.root, list.Node, v)
+		if isOwn && v.Node != list.Node {
 			warn("the claim %s is bound to %s; this backup has the files that are on %s", one, v.Node, h.Node)
 		}
 		switch problem := cmp.Or(one.Check(), missing); {
@@ -246,11 +244,19 @@ func (n node) addVolumes(h *backup.Header) error {
 	return err
 }
 
+// isOwnVolume reports whether a volume is on the machine with that root and node name. For some minutes after a new hostname, a volume
+// on the machine's own disk is still bound to the old name.
+func isOwnVolume(root, nodeName string, v clustervolumes.Volume) bool {
+	_, err := os.Stat(filepath.Join(root, v.Path))
+	onDataDisk := err == nil && filepath.Dir(v.Path) == clustervolumes.Dir
+	return v.Node == nodeName || onDataDisk
+}
+
 // claimsNotOptedIn returns backupResult.NotOptedIn.
 func (n node) claimsNotOptedIn() (claims []string) {
 	list, _ := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath)) // addVolumes reports the error
 	for _, v := range list.Volumes {
-		if v.Node == list.Node && !v.Backup {
+		if !v.Backup && isOwnVolume(n.root, list.Node, v) {
 			claims = append(claims, v.ClaimName())
 		}
 	}

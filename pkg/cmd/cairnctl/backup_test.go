@@ -91,15 +91,19 @@ func TestBackupNamesClaimsThatHaveNotOptedIn(t *testing.T) {
 		{Node: "a", Namespace: "shop", Claim: "db", Backup: true},
 		{Node: "a", Namespace: "shop", Claim: "receipts"},
 		{Node: "b", Namespace: "shop", Claim: "elsewhere"},
+		{Node: "old-name", Namespace: "shop", Claim: "logs", Path: volumes.Dir + "/logs"},
 	}}
+	if err := os.MkdirAll(n.root+volumes.Dir+"/logs", 0o700); err != nil {
+		t.Fatal(err)
+	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(n.root+volumes.ListPath), 0o700), list.Save(n.root+volumes.ListPath)); err != nil {
 		t.Fatal(err)
 	}
 	r := backupResult{NotOptedIn: n.claimsNotOptedIn()}
 	r.Volumes = []backup.Volume{{Namespace: "shop", Claim: "db"}}
 	var out strings.Builder
-	const want = "shop/receipts are not included.\nA volume is backed up only if"
-	if err := printBackup(&out, r); err != nil || len(r.NotOptedIn) != 1 || !strings.Contains(out.String(), want) {
+	const want = "shop/receipts are not included.\nThe files of the claim shop/logs are not included.\nA volume is backed up only if"
+	if err := printBackup(&out, r); err != nil || len(r.NotOptedIn) != 2 || !strings.Contains(out.String(), want) {
 		t.Errorf("it prints\n%s%v; want only %q", &out, err, want)
 	}
 }
