@@ -89,7 +89,7 @@ func (c *Console) Wait(ctx context.Context, re *regexp.Regexp, from int) (Line, 
 			}
 		}
 		if ended {
-			return Line{}, 0, fmt.Errorf("wait for %q on the console: the machine is off; its end:\n%s", re, c.Tail(25))
+			return Line{}, 0, fmt.Errorf("wait for %q on the console: the machine is off; the last lines were:\n%s", re, c.Tail(25))
 		}
 		select {
 		case <-ctx.Done():

@@ -42,7 +42,7 @@ func (m *merger) checkTokens(c *Config) {
 		case t.Plain():
 			m.warn(m.at("cairn", "token"), "a plain secret does not prove which server answers; prefer the token that `cairnctl token show` prints")
 		case t.Truncated():
-			m.warn(m.at("cairn", "token"), "the end of the token is missing, so the server will refuse it; copy it again, whole")
+			m.warn(m.at("cairn", "token"), "the end of the token is missing, so the server will refuse it; copy the whole token again")
 		}
 	}
 	for _, t := range firstTokens {

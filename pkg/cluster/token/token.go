@@ -65,18 +65,18 @@ func Parse(text string) (Token, error) {
 	}
 	pin, rest, ok := strings.Cut(rest, "::")
 	if !ok {
-		return Token{}, errors.New("the token begins with K10 but has no \"::\" after the CA's hash: copy it again, whole")
+		return Token{}, errors.New("the token begins with K10 but has no \"::\" after the CA's hash: copy the whole token again")
 	}
 	pin = strings.ToLower(pin)
 	if b, err := hex.DecodeString(pin); err != nil || len(b) != sha256.Size {
-		return Token{}, fmt.Errorf("the token's CA hash has %d characters or others than 0-9a-f; it must have %d: copy it again, whole", len(pin), 2*sha256.Size)
+		return Token{}, fmt.Errorf("the token's CA hash has %d characters or others than 0-9a-f; it must have %d: copy the whole token again", len(pin), 2*sha256.Size)
 	}
 	id, secret, ok := strings.Cut(rest, ":")
 	if !ok {
-		return Token{}, errors.New("the token has no \":SECRET\" after its id: copy it again, whole")
+		return Token{}, errors.New("the token has no \":SECRET\" after its id: copy the whole token again")
 	}
 	if !ValidID(id) {
-		return Token{}, errors.New("the token's id is not made of a-z, 0-9 and dashes: copy it again, whole")
+		return Token{}, errors.New("the token's id is not made of a-z, 0-9 and dashes: copy the whole token again")
 	}
 	if err := checkSecret(secret); err != nil {
 		return Token{}, err
@@ -87,7 +87,7 @@ func Parse(text string) (Token, error) {
 func checkSecret(secret string) error {
 	switch {
 	case secret == "":
-		return errors.New("the token's secret is empty: copy it again, whole")
+		return errors.New("the token's secret is empty: copy the whole token again")
 	case len(secret) > maxSecret:
 		return fmt.Errorf("the token's secret is longer than %d bytes", maxSecret)
 	case strings.ContainsFunc(secret, func(r rune) bool { return unicode.IsSpace(r) || !unicode.IsPrint(r) }):
