@@ -83,8 +83,7 @@ func newBlankMachine(t *testing.T, wire *vm.Wire, pace vm.Pace, firmware vm.Firm
 func netbootServer(t *testing.T, wire *vm.Wire, netboot string) *VM {
 	t.Helper()
 	built := builtImage(t)
-	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	server := newTestVM(t, built, VMOptions{MemoryMiB: 2048, Pace: pace, Wire: wire, Address: mustPrefix("10.89.0.11"),
 		Config: []byte("cairn: {netboot: {" + netboot + "}, cluster: {node_ip: [10.89.0.11]}, time_zone: Asia/Tokyo}")})
 	power(t, server)

@@ -74,8 +74,7 @@ func serve(t *testing.T, h http.Handler) (here, guests string) {
 // TestBoardBoot is in every run. It boots a machine that joins no cluster, runs a container on it, and presses its power button.
 func TestBoardBoot(t *testing.T) {
 	built := quickARMImage(t)
-	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
 	timed(t, m, `slot a \(confirmed\)`, "containerd ready")
@@ -208,8 +207,7 @@ func TestBoardStore(t *testing.T) {
 	if built.Target == target.ARMv7 {
 		slower *= 4 // at upgradePace, three members and their clients use up the emulated processors
 	}
-	pace, err := vm.NewPace(t.Context(), slower, built.Target)
-	must(t, err)
+	pace := newPace(t, slower)
 	m := newTestVM(t, built, VMOptions{Pace: pace, MemoryMiB: 2048, Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
 	command(t, m, "cairnctl stop containerd")

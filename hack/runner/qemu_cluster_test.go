@@ -70,10 +70,7 @@ func newWiredVMs(t *testing.T, further ...string) *wiredVMs {
 	const first = "10.89.0.11"
 	tap := &wiretap{pods: membership.DefaultSettings().PodCIDRs[0]}
 	wire := vm.NewWire(tap.see)
-	pace, err := vm.NewPace(t.Context(), clusterPace)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pace := newPace(t, clusterPace)
 	t.Logf("five machines, %v", pace)
 	f := &wiredVMs{tap: tap, dir: t.TempDir(), pace: pace}
 	for _, m := range []struct{ name, address, cairn string }{

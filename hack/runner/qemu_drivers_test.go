@@ -19,7 +19,6 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/hack/variant"
-	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/image"
@@ -29,8 +28,7 @@ import (
 // newSignageVM returns a machine with a GPU, a sound card, a USB controller, and whatever more QEMU's options add.
 func newSignageVM(t *testing.T, built *image.Output, config string, more ...string) *VM {
 	t.Helper()
-	pace, err := vm.NewPace(t.Context(), upgradePace, built.Target)
-	must(t, err)
+	pace := newPace(t, upgradePace)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte(config)})
 	m.o.Drive = append([]string{
 		"-drive", "if=none,id=disk,format=raw,cache=writethrough,file=" + m.Disk(), "-device", "virtio-blk-pci,drive=disk,bootindex=1",

@@ -210,7 +210,8 @@ func TestVMEncryptedInstall(t *testing.T) {
 func TestVMEncryptedRestore(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/boot/restore", "pkg/boot/encryption")
-	old := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, "encryption: {tpm: true}")
+	pace := newPace(t, busyPace)
+	old := newEncrypted(t, VMOptions{Firmware: vm.UEFI, Pace: pace}, "encryption: {tpm: true}")
 	old.start(t)
 	old.sees(t, byTPM, isReady)
 	does(t, old, createSecret)
@@ -227,7 +228,7 @@ func TestVMEncryptedRestore(t *testing.T) {
 	inClear.seesAmidTroubles(t, `would keep the data in clear`)
 	must(t, inClear.Kill())
 
-	m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, "encryption: {tpm: true}")
+	m := newEncrypted(t, VMOptions{Firmware: vm.UEFI, Pace: pace}, "encryption: {tpm: true}")
 	must(t, imagefile.Seed(m.Disk(), backup))
 	m.start(t)
 	m.sees(t, byTPM, `RESTORE: reading seed/backup.age`, byTPM, `RESTORE: this machine takes`, isReady)

@@ -167,8 +167,7 @@ type stolenPC struct {
 func TestVMEncryption(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, encryptionAreas...)
-	pace, err := vm.NewPace(t.Context(), busyPace)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot, Pace: pace}, "token: "+plantedToken+", encryption: {tpm: true}")
 	// An editor has left an earlier seed in the free space.
 	must(t, imagefile.Seed(m.Disk(), disk.Files{"old.txt": []byte(plantedToken)}))

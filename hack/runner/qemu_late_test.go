@@ -8,15 +8,13 @@ import (
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/hack/vm"
 )
 
 // withLateDrive makes a machine, and a function that plugs a USB drive into it. options are those of QEMU's -drive. The clocks are
 // slowed, so that an emulated machine gets as far within its waits as a real one.
 func withLateDrive(t *testing.T, seed, options string) (m *VM, plug func()) {
 	t.Helper()
-	pace, err := vm.NewPace(t.Context(), upgradePace)
-	must(t, err)
+	pace := newPace(t, upgradePace)
 	m = vmWith(t, VMOptions{Pace: pace}, seed)
 	m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), "-device", "qemu-xhci", "-drive", "if=none,id=late,format=raw,"+options)
 	return m, func() {

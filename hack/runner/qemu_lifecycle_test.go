@@ -25,8 +25,7 @@ func TestVMLifecycle(t *testing.T) {
 	lane.Require(t, "vm")
 	built := builtImage(t)
 	r := newReleases(t, vary(t, built, variant.Variant{Version: nextVersion}))
-	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	m := newTestVM(t, built, VMOptions{
 		MemoryMiB: 2048, Pace: pace, Wire: vm.NewWire(nil), Address: mustPrefix("10.89.0.11"), Config: fmt.Appendf(nil, lifecycleConfig, r.url),
 	})

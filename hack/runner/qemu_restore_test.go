@@ -13,8 +13,8 @@ import (
 func TestVMRestore(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/backup", "pkg/boot/restore")
-	built := builtImage(t)
-	old := newTestVM(t, built, VMOptions{})
+	built, pace := builtImage(t), newPace(t, busyPace)
+	old := newTestVM(t, built, VMOptions{Pace: pace})
 	power(t, old)
 	expect(t, old, `node vm-1 Ready`)
 	does(t, old, createSecret)
@@ -30,7 +30,7 @@ func TestVMRestore(t *testing.T) {
 
 	backup := filepath.Join(t.TempDir(), "monday.age")
 	must(t, os.WriteFile(backup, []byte(data), 0o600))
-	m := newTestVM(t, built, VMOptions{})
+	m := newTestVM(t, built, VMOptions{Pace: pace})
 	configure := exec.Command(filepath.Join(built.Tree, "usr/bin/cairnctl"), "image", "configure", m.Disk(), "--backup", backup, "--backup-key", keyFile(old.o))
 	if out, err := configure.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %v\n%s", configure, err, out)

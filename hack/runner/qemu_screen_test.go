@@ -102,8 +102,7 @@ func testShopScreen(t *testing.T) {
 func startWithDisplay(t *testing.T, firmware vm.Firmware, config string) *VM {
 	t.Helper()
 	built := builtImage(t)
-	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	m := newTestVM(t, built, VMOptions{Firmware: firmware, MemoryMiB: 2048, Pace: pace, Config: []byte(config)})
 	m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), "-device", "VGA")
 	power(t, m)

@@ -10,7 +10,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/hack/vm"
 )
 
 // TestVMShop does to a machine with 1 GiB what happens in shops. It must be Ready again each time, without a hand.
@@ -44,8 +43,7 @@ type shopMachine struct {
 func newShopMachine(t *testing.T, slower int, config string) *shopMachine {
 	t.Helper()
 	built := builtImage(t)
-	pace, err := vm.NewPace(t.Context(), slower, built.Target)
-	must(t, err)
+	pace := newPace(t, slower)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte(config)})
 	power(t, m)
 	cluster, err := Access(within(t, bootLimit), m, built, m.o.Dir)

@@ -39,6 +39,14 @@ func newTestVM(t *testing.T, built *image.Output, o VMOptions) *VM {
 	return m
 }
 
+// newPace returns clocks for machines of the built image, which in emulation are slower by a factor.
+func newPace(t *testing.T, slower int) vm.Pace {
+	t.Helper()
+	pace, err := vm.NewPace(t.Context(), slower, builtImage(t).Target)
+	must(t, err)
+	return pace
+}
+
 // staleBreakpoint is what Linux prints when QEMU runs an outdated translation of code that Linux has patched.
 var staleBreakpoint = regexp.MustCompile(`Oops: int3`)
 
@@ -67,8 +75,7 @@ func TestVMFirmware(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "images", "pkg/build")
 	built := builtImage(t)
-	pace, err := vm.NewPace(t.Context(), busyPace, built.Target)
-	must(t, err)
+	pace := newPace(t, busyPace)
 	for _, firmware := range vm.Firmwares(built.Target) {
 		t.Run(string(firmware), func(t *testing.T) {
 			m := newTestVM(t, built, VMOptions{Firmware: firmware, Pace: pace})

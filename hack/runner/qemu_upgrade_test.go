@@ -119,10 +119,7 @@ type upgrader struct {
 
 func newUpgrader(t *testing.T, built *image.Output, r *releases, firmware vm.Firmware) *upgrader {
 	t.Helper()
-	pace, err := vm.NewPace(t.Context(), upgradePace, built.Target)
-	if err != nil {
-		t.Fatal(err)
-	}
+	pace := newPace(t, upgradePace)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Firmware: firmware, Config: fmt.Appendf(nil,
 		"cairn: {upgrade: {source: %s}, health: {settle: 10s, deadline: %s}}\n", r.url, 5*time.Minute)})
 	power(t, m)
