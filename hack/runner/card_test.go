@@ -103,6 +103,9 @@ func TestBoardCard(t *testing.T) {
 	read(boot, "sha256sums", disk.DeviceTreesFile+"\n")
 	trees := filepath.Join(t.TempDir(), disk.DeviceTreesFile)
 	must(t, os.WriteFile(trees, read(boot, disk.DeviceTreesFile, ""), 0o600))
+	if superblock := unsquashfs(t, "-stat", trees); !strings.Contains(superblock, "Inodes are uncompressed") {
+		t.Errorf("GRUB is slow to find a device tree among compressed inodes:\n%s", superblock)
+	}
 	manual, err := os.ReadFile(filepath.Join(built.Tree, "usr/share/doc/cairn/boards.md"))
 	must(t, err)
 	rows := regexp.MustCompile(`(?m)^\| Pi (.*?) +\| `+built.Target.Name).FindAllStringSubmatch(string(manual), -1)
@@ -128,19 +131,19 @@ func TestBoardCard(t *testing.T) {
 		read(system, settings["kernel"], loader)
 		read(system, settings["kernel"], "bootdelay=-2\x00bootcmd=")
 		read(system, cmp.Or(settings["device_tree"], b.tree), "raspberrypi,"+b.compatible+"\x00")
-		if tree := slotTree(t, trees, "Raspberry Pi "+b.model); !strings.Contains(tree, "raspberrypi,"+b.compatible+"\x00") {
+		if tree := unsquashfs(t, "-cat", trees, "model/Raspberry Pi "+b.model); !strings.Contains(tree, "raspberrypi,"+b.compatible+"\x00") {
 			t.Errorf("Pi %s: the slot has another board's device tree for it", row[1])
 		}
 	}
 }
 
-// slotTree returns the device tree for a model from a slot's file of device trees.
-func slotTree(t *testing.T, trees, model string) string {
+// unsquashfs runs that program and returns its output.
+func unsquashfs(t *testing.T, args ...string) string {
 	t.Helper()
 	tools := debianTree(t, disk.DeviceTreePackages...)
-	tree, err := child.Output(debian.Command(t.Context(), tools, "usr/bin/unsquashfs", "-cat", trees, "model/"+model))
+	out, err := child.Output(debian.Command(t.Context(), tools, "usr/bin/unsquashfs", args...))
 	must(t, err)
-	return tree
+	return out
 }
 
 // TestBoardDeviceTrees has GRUB choose a device tree on machines that claim to be boards. None of them gets further than that.

@@ -57,8 +57,9 @@ func PackDeviceTrees(ctx context.Context, tools, trees string, boards map[string
 		}
 	}
 	// Large blocks hold many trees, which differ little. GRUB unpacks only the block that it needs.
+	// -noI leaves inodes and directories uncompressed: GRUB would unpack their blocks again for each name that it passes.
 	cmd := debian.Command(ctx, tools, "usr/bin/mksquashfs", stage, out, "-quiet", "-no-progress", "-noappend", "-comp", "xz", "-b", "1M",
-		"-no-xattrs", "-no-exports", "-all-root", "-mkfs-time", "0", "-all-time", "0", "-action", "chmod(0755)@true")
+		"-noI", "-no-xattrs", "-no-exports", "-all-root", "-mkfs-time", "0", "-all-time", "0", "-action", "chmod(0755)@true")
 	cmd.Env = slices.DeleteFunc(cmd.Env, func(v string) bool { return strings.HasPrefix(v, "SOURCE_DATE_EPOCH=") }) // it refuses both
 	_, err = child.Output(cmd)
 	return err
