@@ -36,7 +36,8 @@ func testCommand() *cobra.Command {
 			"  conformance  Kubernetes' conformance tests and its tests of NetworkPolicies, on two machines in namespaces; needs\n" +
 			"          root, an hour. Results go to out/conformance/. --run TestConformance/kubernetes or TestConformance/policies\n" +
 			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests\n" +
-			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi; two hours.\n" +
+			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi.\n" +
+			"          About two hours for arm64, and more than three for armv7.\n" +
 			"          A run without a lane boots arm64 once, and tests more of it when images, kernel-config or pkg/build changed.\n" +
 			"          The first run on a slow machine skips it\n" +
 			"  mixed   a cluster of all three architectures forms and upgrades\n" +
