@@ -89,11 +89,7 @@ var healthFaults = []fault{
 func TestVMBootFaults(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "init")
-	cpus := 2
-	if builtImage(t).Target == target.ARMv7 {
-		cpus = 1 // while Linux boots, two emulated ones mostly wait for each other
-	}
-	f := newFaulty(t, cpus, "cairn: {"+idleAgent+", upgrade: {source: %s}, health: {settle: 10s, deadline: 90s}}\n")
+	f := newFaulty(t, "cairn: {"+idleAgent+", upgrade: {source: %s}, health: {settle: 10s, deadline: 90s}}\n")
 	f.testAll(t, bootFaults)
 }
 
@@ -101,7 +97,7 @@ func TestVMBootFaults(t *testing.T) {
 func TestVMHealthFaults(t *testing.T) {
 	lane.Require(t, "vm")
 	lane.Long(t, "pkg/upgrade/health")
-	f := newFaulty(t, 2, `cairn:
+	f := newFaulty(t, `cairn:
   cluster: {pod_security: privileged} # the pod sees a folder of the machine
   upgrade: {source: %s}
   health:
@@ -150,11 +146,11 @@ type faulty struct {
 	count    int
 }
 
-func newFaulty(t *testing.T, cpus int, config string) *faulty {
+func newFaulty(t *testing.T, config string) *faulty {
 	t.Helper()
 	f := &faulty{built: builtImage(t), releases: newReleases(t)}
 	f.releases.add(t, f.built)
-	m := newTestVM(t, f.built, VMOptions{CPUs: cpus, NoKASLR: true, Config: fmt.Appendf(nil, config, f.releases.url)})
+	m := newTestVM(t, f.built, VMOptions{NoKASLR: true, Config: fmt.Appendf(nil, config, f.releases.url)})
 	power(t, m)
 	f.upgrader = &upgrader{VM: m}
 	return f

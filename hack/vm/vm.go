@@ -27,7 +27,7 @@ type Config struct {
 	Firmware  Firmware      // empty means the first of Firmwares
 	Target    target.Target // the zero value means amd64
 	MemoryMiB int           // 0 means 2048
-	CPUs      int           // 0 means 2
+	CPUs      int           // 0 means 2, or 1 for armv7 in real time
 	// Forward maps TCP ports of the host's loopback address to the guest's.
 	Forward map[int]int
 	// Wire, unless it is nil, is what a second network card with the hardware
@@ -65,6 +65,15 @@ type Config struct {
 	Args []string
 }
 
+// defaultCPUs is the number of processors of a machine that names none. Two emulated ones for armv7 mostly wait for each
+// other while Linux loads modules, so that in real time the boot misses its deadlines.
+func (c Config) defaultCPUs() int {
+	if c.Target == target.ARMv7 && c.Pace == (Pace{}) {
+		return 1
+	}
+	return 2
+}
+
 // Machine is a running QEMU. Its methods are safe for concurrent use.
 type Machine struct {
 	// KVM says that the machine runs on the host's processor; otherwise
@@ -98,7 +107,7 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	c.Target, c.MemoryMiB, c.CPUs = cmp.Or(c.Target, target.AMD64), cmp.Or(c.MemoryMiB, 2048), cmp.Or(c.CPUs, 2)
+	c.Target, c.MemoryMiB, c.CPUs = cmp.Or(c.Target, target.AMD64), cmp.Or(c.MemoryMiB, 2048), cmp.Or(c.CPUs, c.defaultCPUs())
 	c.Firmware, c.State = cmp.Or(c.Firmware, Firmwares(c.Target)[0]), cmp.Or(c.State, dir)
 	m := &Machine{KVM: c.Target == target.AMD64 && KVM(ctx), dir: dir, console: newConsole(c.Console), done: make(chan struct{})}
 	h, err := c.hardware(dir, m.KVM)
