@@ -23,6 +23,9 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
+// armv7Pace is by how much the clock of an emulated armv7 server is slowed. In real time its processes miss their deadlines.
+const armv7Pace = 3
+
 // runOptions are the flags of "build.sh run".
 type runOptions struct {
 	check    bool
@@ -48,6 +51,7 @@ func runCommand() *cobra.Command {
 			"  export KUBECONFIG=out/run/kubeconfig\n  out/run/kubectl get nodes,pods\n" +
 			"  ssh -i out/run/ssh_key -p 2222 -o NoHostAuthenticationForLocalhost=yes root@127.0.0.1 cairnctl status\n\n" +
 			"A machine of --native has no ssh: the run prints the command that enters it.\n" +
+			"A machine of armv7 takes about ten minutes to start, and its clock is slowed.\n" +
 			"Ctrl-A X leaves the console and cuts the power.",
 		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n  ./build.sh run --native --check\n  ./build.sh run arm64",
 		Args:    cobra.MaximumNArgs(1),
@@ -222,6 +226,11 @@ func startVM(ctx context.Context, o runOptions, built *image.Output, console io.
 	options := runner.VMOptions{
 		Name: "cairn-1", Dir: o.dir, DiskSize: o.diskGiB << 30, Firmware: vm.Firmware(o.firmware), MemoryMiB: o.memory,
 		Console: console, Input: input, Config: extra, APIPort: 6443, SSHPort: 2222, PagePort: 8080, Watchdog: true,
+	}
+	if built.Target == target.ARMv7 {
+		if options.Pace, err = vm.NewPace(ctx, armv7Pace, built.Target); err != nil {
+			return nil, err
+		}
 	}
 	create := runner.NewVM
 	if o.keep {
