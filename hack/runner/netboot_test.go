@@ -196,7 +196,9 @@ func TestBoardNetboot(t *testing.T) {
 		input, answer := keyboard(t)
 		m := blankMachine(t, server, vm.UBoot, 28, false, input)
 		answer(m, `Hit any key`, commands+"; run netboot")
-		_, _, err := m.Console().Wait(within(t, clusterLimit), regexp.MustCompile(`Bytes transferred = \d{9}`), 0) // TFTP waits for each block
+		// TFTP waits for each of 150,000 blocks, and between emulated machines one takes up to 16 ms. Some hosts are half as fast.
+		const transferLimit = 90 * time.Minute
+		_, _, err := m.Console().Wait(within(t, transferLimit), regexp.MustCompile(`Bytes transferred = \d{9}`), 0)
 		must(t, err)
 		timed(t, m, `WAITS FOR AN APPROVAL`)
 	})
