@@ -1,8 +1,8 @@
 // Package verdictwatch keeps the condition MachineUnhealthy of the machine's Node equal to the machine's verdict, so that the
 // cluster shows which machine needs a person, and why. The condition is absent until the machine has been unhealthy once.
 //
-// Each change is a write to the servers' flash and an Event. So a problem must last for two looks, and a new text replaces
-// the old one only after some minutes. The end of a problem is reported at once.
+// Each change is a write to the servers' flash and an Event. So a problem must last for two looks, and the time until a new
+// text may replace the old one doubles from 20 seconds to five minutes. The end of a problem is reported at once.
 package verdictwatch
 
 import (
@@ -20,7 +20,7 @@ const (
 	interval = 10 * time.Second
 	// looksToReport is how many bad verdicts in a row make a problem.
 	looksToReport = 2
-	// looksToRepeat is the number of looks from one report of a lasting problem to the next: five minutes.
+	// looksToRepeat is the most looks from one report of a lasting problem to the next: five minutes.
 	looksToRepeat = 30
 )
 
@@ -76,7 +76,7 @@ func (w *Watcher) look(ctx context.Context) error {
 	if err := w.Node.Report(ctx, ownnode.Condition{Type: status.UnhealthyCondition, Holds: true, Reason: "ChecksFail", Message: message}); err != nil {
 		return err
 	}
-	w.due = w.bad + looksToRepeat
+	w.due = w.bad + min(w.bad, looksToRepeat)
 	return nil
 }
 

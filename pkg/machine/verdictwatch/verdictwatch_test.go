@@ -95,9 +95,18 @@ func TestWatcher(t *testing.T) {
 	pass(1, "node ended", false)
 	w = boot()
 	pass(1, "", false)
+	pass(2, "node is stopping", false) // 61 and 62
+	pass(2, "node was stopped", false)
+	for look := 65; look <= 160; look++ {
+		pass(1, fmt.Sprint("text ", look), false)
+	}
 	want := []string{
-		"12: MachineUnhealthy=True dns ended: (secret). Look.", "42: MachineUnhealthy=True dns is starting. Look.",
+		"12: MachineUnhealthy=True dns ended: (secret). Look.", "26: MachineUnhealthy=True dns is starting. Look.",
 		"53: MachineUnhealthy=False all checks pass", "59: MachineUnhealthy=True node ended. Look.", "60: MachineUnhealthy=False all checks pass",
+		"62: MachineUnhealthy=True node is stopping. Look.", "64: MachineUnhealthy=True node was stopped. Look.",
+	}
+	for _, look := range []int{68, 76, 92, 122, 152} {
+		want = append(want, fmt.Sprintf("%d: MachineUnhealthy=True text %d. Look.", look, look))
 	}
 	if diff := cmp.Diff(want, a.changes); diff != "" {
 		t.Errorf("changes of the Node (-want +got):\n%s", diff)
