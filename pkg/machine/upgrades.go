@@ -125,11 +125,7 @@ func (u *upgrades) Announce(ctx context.Context, line string) {
 // Reboot implements upgrade.Host. Init begins at once and ends this daemon, perhaps before its answer is read. That must not
 // count as a failure, or the slot would be disarmed on the way down and the old release would start.
 func (u *upgrades) Reboot(ctx context.Context) error {
-	err := u.init.Do(context.WithoutCancel(ctx), initctl.Request{Verb: initctl.VerbReboot})
-	if initctl.HungUp(err) {
-		return nil
-	}
-	return err
+	return u.init.Do(context.WithoutCancel(ctx), initctl.Request{Verb: initctl.VerbReboot})
 }
 
 // Confirmed implements upgrade.Host. It removes the store's snapshot, which only an unconfirmed release goes back to.

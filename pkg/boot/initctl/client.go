@@ -38,8 +38,14 @@ func (c Client) Status(ctx context.Context) (status.Status, error) {
 }
 
 // Do sends a request and returns nil if init carried it out.
+//
+// A shutdown begins at once, and may stop the caller or the machine before the answer is read. Neither is an error:
+// ctx cancels such a request only until the connection is open, and Do then waits for at most 10 seconds.
 func (c Client) Do(ctx context.Context, req Request) error {
 	_, err := c.call(ctx, req)
+	if req.Verb.ShutsDown() && HungUp(err) {
+		return nil
+	}
 	return err
 }
 
@@ -57,7 +63,9 @@ func (c Client) call(ctx context.Context, req Request) (response, error) {
 		return response{}, fmt.Errorf("connect to init: %w", err)
 	}
 	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if !req.Verb.ShutsDown() {
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+	}
 	if err := conn.SetDeadline(time.Now().Add(2 * ioTimeout)); err != nil {
 		return response{}, fmt.Errorf("connect to init: %w", err)
 	}

@@ -102,6 +102,56 @@ func serveHandler(t *testing.T, h Handler) Client {
 	return Client{Path: path}
 }
 
+// TestShutdownStopsCaller has init take a request and stop the caller before it answers.
+func TestShutdownStopsCaller(t *testing.T) {
+	for name, tt := range map[string]struct {
+		verb   Verb
+		answer string
+		fails  bool
+	}{
+		"reboot":                   {verb: VerbReboot, answer: "{}\n"},
+		"poweroff":                 {verb: VerbPowerOff, answer: "{}\n"},
+		"down before the answer":   {verb: VerbReboot},
+		"refused":                  {verb: VerbReboot, answer: `{"error":"no"}` + "\n", fails: true},
+		"reload without an answer": {verb: VerbReload, fails: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := Client{Path: filepath.Join(t.TempDir(), "init.sock")}
+			ln, err := net.Listen("unix", c.Path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer ln.Close()
+			ctx, stopCaller := context.WithCancel(t.Context())
+			defer stopCaller()
+			done := make(chan error, 1)
+			go func() { done <- c.Do(ctx, Request{Verb: tt.verb}) }()
+			conn, err := ln.Accept()
+			if err != nil {
+				t.Fatal(err)
+			}
+			bufio.NewReader(conn).ReadString('\n')
+			stopCaller()
+			conn.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+			io.Copy(io.Discard, conn) // a caller that gives up closes the connection now
+			io.WriteString(conn, tt.answer)
+			conn.Close()
+			if err := <-done; (err != nil) != tt.fails {
+				t.Errorf("Do(%s) = %v; want an error: %t", tt.verb, err, tt.fails)
+			}
+		})
+	}
+}
+
+func TestCanceledRebootIsNotSent(t *testing.T) {
+	_, c := serve(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := c.Do(ctx, Request{Verb: VerbReboot}); !errors.Is(err, context.Canceled) {
+		t.Errorf("Do(reboot) = %v; want context.Canceled", err)
+	}
+}
+
 func TestCalls(t *testing.T) {
 	n, c := serve(t)
 	ctx := t.Context()

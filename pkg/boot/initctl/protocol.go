@@ -37,6 +37,9 @@ const (
 	VerbConfirm Verb = "confirm"
 )
 
+// ShutsDown reports whether v takes the machine down, and with it the process that asks.
+func (v Verb) ShutsDown() bool { return v == VerbReboot || v == VerbPowerOff }
+
 // Request is one line from the client.
 type Request struct {
 	Verb    Verb   `json:"verb"`

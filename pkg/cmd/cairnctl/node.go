@@ -77,8 +77,8 @@ func (n node) do(ctx context.Context, req initctl.Request) error {
 	if aboutDaemon || down(err) {
 		err = initctl.Client{Path: n.init}.Do(ctx, req)
 	}
-	if ends := req.Verb == initctl.VerbReboot || req.Verb == initctl.VerbPowerOff; ends && initctl.HungUp(err) {
-		return nil // the machine went down before it answered
+	if req.Verb.ShutsDown() && initctl.HungUp(err) {
+		return nil // init stopped cairnd before it answered
 	}
 	return explain(err)
 }
