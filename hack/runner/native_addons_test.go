@@ -30,6 +30,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
+	"sigs.k8s.io/yaml"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
@@ -108,11 +109,22 @@ var traefik = sync.OnceValues(func() (string, error) {
 	return thirdparty.Conda(context.Background(), c, "traefik", traefikSeries)
 })
 
-// Traefik's version in overlay/usr/share/cairn/traefik/values.yaml.
-const (
-	traefikSeries = "3.7"
-	traefikTag    = "v" + traefikSeries + ".13"
-)
+// traefikSeries is the minor version of the Traefik that the add-on starts.
+const traefikSeries = "3.7"
+
+// traefikTag returns the tag of the image that the add-on pulls.
+func traefikTag(t *testing.T) string {
+	t.Helper()
+	const path = "../../overlay/usr/share/cairn/traefik/values.yaml"
+	text, err := os.ReadFile(path)
+	must(t, err)
+	var values struct{ Image struct{ Tag string } }
+	must(t, yaml.Unmarshal(text, &values))
+	if !strings.HasPrefix(values.Image.Tag, "v"+traefikSeries+".") {
+		t.Fatalf("%s has the tag %q, but the tests run Traefik %s: change traefikSeries", path, values.Image.Tag, traefikSeries)
+	}
+	return values.Image.Tag
+}
 
 // needTraefik skips t on a developer's machine that cannot get Traefik. In CI it fails instead.
 func needTraefik(t *testing.T) {
@@ -130,7 +142,7 @@ func shopImages(t *testing.T) map[string]v1.Image {
 	must(t, err)
 	images := map[string]v1.Image{"shop/hello:1": image}
 	if path, err := traefik(); err == nil {
-		images["library/traefik:"+traefikTag] = imageOf(t, path)
+		images["library/traefik:"+traefikTag(t)] = imageOf(t, path)
 	}
 	return images
 }

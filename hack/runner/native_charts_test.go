@@ -114,7 +114,7 @@ func (s chartShop) testPodSecurity(t *testing.T) {
 
 func (s chartShop) testMissingImage(t *testing.T) {
 	does(t, s, "kubectl create ingress web --rule 'shop.test/*=web:8080'")
-	const why = "Pod kube-system/traefik-.*: the node hub lacks the image docker.io/library/traefik:" + traefikTag + ".* /var/lib/cairn/images on hub"
+	why := "Pod kube-system/traefik-.*: the node hub lacks the image docker.io/library/traefik:" + traefikTag(t) + ".* /var/lib/cairn/images on hub"
 	s.unhealthy(t, why)
 	shows(t, s, "kubectl events --for ingress/web", "NotServed .*"+why)
 	// It is no reason to roll back or to restart.
