@@ -3,7 +3,7 @@
 # here is left out, and the HelmChartConfig's status.ignored names it.
 # Empty lists and maps take what Kubernetes takes in that place.
 
-image: {registry: docker.io, repository: library/traefik, tag: v3.7.13, digest: "", pullPolicy: IfNotPresent}
+image: {registry: docker.io, repository: library/traefik, tag: v3.7.23, digest: "", pullPolicy: IfNotPresent}
 commonLabels: {}
 deployment:
   enabled: true
