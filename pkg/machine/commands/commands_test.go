@@ -10,8 +10,10 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/iotest"
 	"time"
@@ -19,6 +21,15 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/remote"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
+
+// TestMain gives the commands SIGHUP's default action, as init does on a machine. Under nohup they would inherit that the
+// signal is ignored, and never end.
+func TestMain(m *testing.M) {
+	if signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
+	m.Run()
+}
 
 func shell(t *testing.T) *Runner {
 	return &Runner{Program: "/bin/sh", SpoolDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
