@@ -33,12 +33,7 @@ func (n *node) runAddons(ctx context.Context) error {
 	parts, ctx := errgroup.WithContext(ctx)
 	parts.Go(func() error { return on.Watch(ctx, n.client) })
 	if on.Has(enabled.Storage) {
-		parts.Go(func() error {
-			return storage.Run(ctx, storage.Options{
-				Client: n.client, Node: n.Name, Server: n.Role == membership.Server,
-				Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log,
-			})
-		})
+		parts.Go(func() error { return n.storage.Run(ctx) })
 	} else if err := volumes.Retire(volumes.ListPath); err != nil {
 		n.log.Warn("list of volumes not cleared", "error", err)
 	}
@@ -49,6 +44,13 @@ func (n *node) runAddons(ctx context.Context) error {
 		return netpol.Remove(ctx)
 	})
 	return parts.Wait()
+}
+
+func (n *node) storageOptions() storage.Options {
+	return storage.Options{
+		Client: n.client, Node: n.Name, Server: n.Role == membership.Server,
+		Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log,
+	}
 }
 
 // sweepTrash removes deleted volumes until ctx ends. It needs no API server: a full disk may be why none answers.

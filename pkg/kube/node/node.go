@@ -31,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/addons/netpol"
+	"github.com/cairn-os/cairn/pkg/kube/addons/storage"
 	"github.com/cairn-os/cairn/pkg/kube/foreignimage"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
@@ -123,6 +124,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 		return err
 	}
 	n.policies = &netpol.Enforcer{Node: n.Name, Client: n.client}
+	n.storage = storage.NewKeeper(ctx, n.storageOptions()) // while no goroutine uses a client yet
 	if n.balancer, err = n.newBalancer(); err != nil {
 		return err
 	}
@@ -142,6 +144,7 @@ type node struct {
 	balancer  *balancer.Balancer
 	admitted  chan struct{} // see awaitServer
 	policies  *netpol.Enforcer
+	storage   *storage.Keeper
 	addresses []netip.Addr // the primary one of each family
 	servers   servers
 	renewing  sync.Mutex // held while an agent's certificates are renewed

@@ -21,7 +21,7 @@ import (
 )
 
 // provisioner creates the directories of a node's new volumes, and moves those of released ones to the trash.
-type provisioner struct{ *node }
+type provisioner struct{ *Keeper }
 
 var (
 	_ controller.Qualifier     = provisioner{}

@@ -29,7 +29,7 @@ import (
 const requestLimit = time.Minute
 
 // serve answers cairnctl, one request at a time, until l is closed.
-func (n *node) serve(ctx context.Context, l net.Listener) {
+func (k *Keeper) serve(ctx context.Context, l net.Listener) {
 	for {
 		conn, err := l.Accept()
 		if err != nil {
@@ -41,30 +41,30 @@ func (n *node) serve(ctx context.Context, l net.Listener) {
 		var r volumes.Request
 		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second)) // Decode fails, too, if this does
 		if json.NewDecoder(conn).Decode(&r) == nil {
-			_ = json.NewEncoder(conn).Encode(n.answer(ctx, r)) // it fails if cairnctl is gone
+			_ = json.NewEncoder(conn).Encode(k.answer(ctx, r)) // it fails if cairnctl is gone
 		}
 		conn.Close()
 	}
 }
 
-func (n *node) answer(ctx context.Context, r volumes.Request) volumes.Answer {
+func (k *Keeper) answer(ctx context.Context, r volumes.Request) volumes.Answer {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	n.changing.Lock()
-	defer n.changing.Unlock()
-	defer n.save() // the status is right when the command ends
-	message, err := n.do(ctx, r)
-	n.Log.Info("request for a volume", "verb", r.Verb, "directory", r.Directory, "claim", r.Claim, "result", message, "error", err)
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	defer k.save() // the status is right when the command ends
+	message, err := k.do(ctx, r)
+	k.Log.Info("request for a volume", "verb", r.Verb, "directory", r.Directory, "claim", r.Claim, "result", message, "error", err)
 	if err != nil {
 		return volumes.Answer{Error: err.Error()}
 	}
 	return volumes.Answer{Message: message}
 }
 
-func (n *node) do(ctx context.Context, r volumes.Request) (string, error) {
-	dirs, _ := n.list().With(r.Dir).Scan() // a disk that fails must not hide the others
+func (k *Keeper) do(ctx context.Context, r volumes.Request) (string, error) {
+	dirs, _ := k.list().With(r.Dir).Scan() // a disk that fails must not hide the others
 	if r.Verb == volumes.CreateEmpty {
-		return n.createEmpty(ctx, r.Claim, dirs)
+		return k.createEmpty(ctx, r.Claim, dirs)
 	}
 	d, err := volumes.Find(dirs, r.Directory)
 	if err != nil {
@@ -72,7 +72,7 @@ func (n *node) do(ctx context.Context, r volumes.Request) (string, error) {
 	}
 	switch r.Verb {
 	case volumes.Restore:
-		return n.restore(ctx, d, cmp.Or(r.Claim, d.ClaimName()))
+		return k.restore(ctx, d, cmp.Or(r.Claim, d.ClaimName()))
 	case volumes.Remove:
 		return fmt.Sprintf("Removed %s.", d.Path), d.Remove(time.Now())
 	}
@@ -89,12 +89,12 @@ type target struct {
 func (t target) String() string { return t.namespace + "/" + t.name }
 
 // lookUp asks the API server, not the caches: nothing may move on the disk while the cluster is out of reach.
-func (n *node) lookUp(ctx context.Context, claimName string) (t target, err error) {
+func (k *Keeper) lookUp(ctx context.Context, claimName string) (t target, err error) {
 	t.namespace, t.name, _ = strings.Cut(claimName, "/")
 	if len(validation.IsDNS1123Label(t.namespace)) > 0 || len(validation.IsDNS1123Subdomain(t.name)) > 0 {
 		return t, fmt.Errorf("a claim must be given as NAMESPACE/CLAIM, not %q", claimName)
 	}
-	claim, err := n.Client.CoreV1().PersistentVolumeClaims(t.namespace).Get(ctx, t.name, metav1.GetOptions{})
+	claim, err := k.Client.CoreV1().PersistentVolumeClaims(t.namespace).Get(ctx, t.name, metav1.GetOptions{})
 	if err != nil {
 		return t, ignoreNotFound(err)
 	}
@@ -104,7 +104,7 @@ func (n *node) lookUp(ctx context.Context, claimName string) (t target, err erro
 	if t.claim = claim; claim.Spec.VolumeName == "" {
 		return t, nil
 	}
-	volume, err := n.Client.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
+	volume, err := k.Client.CoreV1().PersistentVolumes().Get(ctx, claim.Spec.VolumeName, metav1.GetOptions{})
 	if err == nil {
 		t.volume = volume
 	}
@@ -138,21 +138,21 @@ func checkRestore(d volumes.Directory, t target, node string) error {
 }
 
 // restore gives a directory to a claim. After a power cut at any step, the directory is whole, and it is listed.
-func (n *node) restore(ctx context.Context, d volumes.Directory, claimName string) (string, error) {
-	t, err := n.lookUp(ctx, claimName)
+func (k *Keeper) restore(ctx context.Context, d volumes.Directory, claimName string) (string, error) {
+	t, err := k.lookUp(ctx, claimName)
 	if err != nil {
 		return "", err
 	}
-	if err := checkRestore(d, t, n.Node); err != nil {
+	if err := checkRestore(d, t, k.Node); err != nil {
 		return "", err
 	}
 	if d.State == volumes.Released {
-		if err := n.deleteReleased(ctx, d); err != nil {
+		if err := k.deleteReleased(ctx, d); err != nil {
 			return "", err
 		}
 	}
 	if t.volume != nil {
-		return n.exchange(ctx, d, t)
+		return k.exchange(ctx, d, t)
 	}
 	// A new name keeps the directory from the provisioner, which may still be deleting the old volume.
 	name := newVolumeName(t)
@@ -162,17 +162,17 @@ func (n *node) restore(ctx context.Context, d volumes.Directory, claimName strin
 			return "", err
 		}
 	}
-	return fmt.Sprintf("The claim %s is bound, and has the files again.", t), n.bind(ctx, name, path, t)
+	return fmt.Sprintf("The claim %s is bound, and has the files again.", t), k.bind(ctx, name, path, t)
 }
 
 // deleteReleased deletes the PersistentVolume that has kept a directory after its claim was deleted.
-func (n *node) deleteReleased(ctx context.Context, d volumes.Directory) error {
-	v := cached[corev1.PersistentVolume](n.volumes, d.Name)
+func (k *Keeper) deleteReleased(ctx context.Context, d volumes.Directory) error {
+	v := cached[corev1.PersistentVolume](k.volumes, d.Name)
 	if v == nil || v.Status.Phase == corev1.VolumeBound {
 		return fmt.Errorf("a PersistentVolume that Cairn did not make has %s; see 'kubectl get pv'", d.Path)
 	}
 	unchanged := metav1.DeleteOptions{Preconditions: &metav1.Preconditions{ResourceVersion: &v.ResourceVersion}}
-	return ignoreNotFound(n.Client.CoreV1().PersistentVolumes().Delete(ctx, v.Name, unchanged))
+	return ignoreNotFound(k.Client.CoreV1().PersistentVolumes().Delete(ctx, v.Name, unchanged))
 }
 
 // newVolumeName returns the name of the volume to create for t. A claim that lost its volume takes only one with the same name.
@@ -184,11 +184,11 @@ func newVolumeName(t target) string {
 }
 
 // exchange puts d in the place of the directory that t has, which goes to the trash.
-func (n *node) exchange(ctx context.Context, d volumes.Directory, t target) (string, error) {
+func (k *Keeper) exchange(ctx context.Context, d volumes.Directory, t target) (string, error) {
 	path := directory(t.volume)
 	_, err := os.Stat(path)
 	hadDirectory := err == nil
-	pods, err := n.podsOf(ctx, t)
+	pods, err := k.podsOf(ctx, t)
 	if err != nil {
 		return "", err
 	}
@@ -212,14 +212,14 @@ func (n *node) exchange(ctx context.Context, d volumes.Directory, t target) (str
 	if hadDirectory {
 		message += " What it had until now is in the trash."
 	}
-	return message, n.restartPods(ctx, t)
+	return message, k.restartPods(ctx, t)
 }
 
 func hasController(p corev1.Pod) bool { return metav1.GetControllerOf(&p) != nil }
 
 // podsOf returns the pods on this node that use the claim and have not ended.
-func (n *node) podsOf(ctx context.Context, t target) ([]corev1.Pod, error) {
-	list, err := n.Client.CoreV1().Pods(t.namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + n.Node})
+func (k *Keeper) podsOf(ctx context.Context, t target) ([]corev1.Pod, error) {
+	list, err := k.Client.CoreV1().Pods(t.namespace).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + k.Node})
 	if err != nil {
 		return nil, fmt.Errorf("list the pods of %s: %w", t, err)
 	}
@@ -231,11 +231,11 @@ func (n *node) podsOf(ctx context.Context, t target) ([]corev1.Pod, error) {
 
 // restartPods deletes the claim's pods that a controller replaces. A running pod keeps the directory that it mounted, and for one that
 // waits the kubelet may try again only after two minutes.
-func (n *node) restartPods(ctx context.Context, t target) error {
-	pods, err := n.podsOf(ctx, t)
+func (k *Keeper) restartPods(ctx context.Context, t target) error {
+	pods, err := k.podsOf(ctx, t)
 	for _, p := range pods {
 		if hasController(p) && !ownsClaim(p, t) {
-			err = errors.Join(err, ignoreNotFound(n.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{})))
+			err = errors.Join(err, ignoreNotFound(k.Client.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, metav1.DeleteOptions{})))
 		}
 	}
 	if err != nil {
@@ -248,15 +248,15 @@ func (n *node) restartPods(ctx context.Context, t target) error {
 func ownsClaim(p corev1.Pod, t target) bool { return metav1.IsControlledBy(t.claim, &p) }
 
 // createEmpty gives a claim that lacks its directory an empty one.
-func (n *node) createEmpty(ctx context.Context, claimName string, dirs []volumes.Directory) (string, error) {
-	t, err := n.lookUp(ctx, claimName)
+func (k *Keeper) createEmpty(ctx context.Context, claimName string, dirs []volumes.Directory) (string, error) {
+	t, err := k.lookUp(ctx, claimName)
 	if err != nil {
 		return "", err
 	}
 	if t.claim == nil {
 		return "", fmt.Errorf("there is no claim %s", t)
 	}
-	message := fmt.Sprintf("The claim %s has an empty directory on %s.", t, n.Node)
+	message := fmt.Sprintf("The claim %s has an empty directory on %s.", t, k.Node)
 	if t.volume == nil {
 		earlier, waits := volumes.Predecessor(dirs, t.String())
 		if !waits {
@@ -270,13 +270,13 @@ func (n *node) createEmpty(ctx context.Context, claimName string, dirs []volumes
 		if err := volumes.MakeDirectory(path); err != nil {
 			return "", err
 		}
-		return message + " The earlier files stay as the orphaned volume " + earlier.ID + ".", n.bind(ctx, name, path, t)
+		return message + " The earlier files stay as the orphaned volume " + earlier.ID + ".", k.bind(ctx, name, path, t)
 	}
 	v := describe(t.volume)
 	if !isLocalPath(t.volume) || !v.MadeByProvisioner() {
 		return "", fmt.Errorf("the volume of %s was not made by local-path", t)
 	}
-	if v.Node != n.Node && !n.isGone(v.Node) {
+	if v.Node != k.Node && !k.isGone(v.Node) {
 		return "", fmt.Errorf("the volume of %s is on the node %s; run this command there, or on a server if that node is gone", t, v.Node)
 	}
 	if _, err := os.Stat(v.Path); err == nil {
@@ -288,14 +288,14 @@ func (n *node) createEmpty(ctx context.Context, claimName string, dirs []volumes
 	if err := volumes.MakeDirectory(v.Path); err != nil {
 		return "", err
 	}
-	return message, n.restartPods(ctx, t)
+	return message, k.restartPods(ctx, t)
 }
 
 // bind creates the PersistentVolume of a directory, and waits until the claim has it.
-func (n *node) bind(ctx context.Context, name, path string, t target) error {
-	v, err := volumeFor(name, path, n.Node, t)
+func (k *Keeper) bind(ctx context.Context, name, path string, t target) error {
+	v, err := volumeFor(name, path, k.Node, t)
 	if err == nil {
-		_, err = n.Client.CoreV1().PersistentVolumes().Create(ctx, v, metav1.CreateOptions{})
+		_, err = k.Client.CoreV1().PersistentVolumes().Create(ctx, v, metav1.CreateOptions{})
 	}
 	if err != nil {
 		return fmt.Errorf("the files are in the orphaned volume %s; try again: %w", name, err)
@@ -303,12 +303,12 @@ func (n *node) bind(ctx context.Context, name, path string, t target) error {
 	why := "see 'kubectl describe pv " + name + "'"
 	bound := false
 	_ = retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool { // bound says how it ended
-		now := cached[corev1.PersistentVolume](n.volumes, name)
+		now := cached[corev1.PersistentVolume](k.volumes, name)
 		if now != nil && now.Annotations[claimError] != "" {
 			why = now.Annotations[claimError]
 			return true
 		}
-		bound = isBound(now, cached[corev1.PersistentVolumeClaim](n.claims, t.String()))
+		bound = isBound(now, cached[corev1.PersistentVolumeClaim](k.claims, t.String()))
 		return bound
 	})
 	if !bound {

@@ -4,8 +4,8 @@
 // A directory goes to the trash only when its PersistentVolume is released. Directories without one stay: after the restore of an older
 // snapshot they hold the newest data. Package volumes handles the directories; this one handles the objects.
 //
-//	provisioner, node, requests   in the process node: new and released volumes, the volumes.List, and what cairnctl asks for
-//	controller, move              on a server: what a node has no right to do
+//	provisioner, keeper, requests   in the process node: new and released volumes, the volumes.List, and what cairnctl asks for
+//	controller, move                on a server: what a node has no right to do
 package storage
 
 import (

@@ -34,7 +34,7 @@ func bound(node, path string) target {
 }
 
 func TestDelete(t *testing.T) {
-	p := provisioner{&node{Options: Options{Node: "till"}}}
+	p := provisioner{&Keeper{Options: Options{Node: "till"}}}
 	for _, tt := range []struct {
 		node, name string
 		want       bool
@@ -130,7 +130,7 @@ func TestVolumeType(t *testing.T) {
 		{"", "", "local"}, {"hostPath", "", "hostPath"}, {"", "hostpath", "hostPath"}, {"local", "hostPath", "local"}, {"nfs", "", "error"},
 	} {
 		empty := cache.NewSharedIndexInformer(nil, nil, 0, nil)
-		p := provisioner{&node{Options: Options{Node: "till", Dir: t.TempDir()}, volumes: empty, claims: empty, classes: empty}}
+		p := provisioner{&Keeper{Options: Options{Node: "till", Dir: t.TempDir()}, volumes: empty, claims: empty, classes: empty}}
 		claim := bound("till", "").claim
 		claim.Annotations = map[string]string{"volumeType": tt.claim}
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{"defaultVolumeType": tt.class}}}

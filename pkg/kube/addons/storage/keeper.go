@@ -45,48 +45,60 @@ type Options struct {
 	Log      *slog.Logger
 }
 
-// node is what one machine knows of the cluster's volumes.
-type node struct {
+// Keeper looks after the volumes of one node.
+type Keeper struct {
 	Options
 	volumes, claims, classes cache.SharedIndexInformer
 	nodes                    cache.SharedIndexInformer // nil on an agent
+	provisioning             *controller.ProvisionController
 
 	changing sync.Mutex // held while a request moves directories
 	saving   sync.Mutex // held while the list is made and written
 }
 
-// Run makes and removes the volumes of a node, keeps its volumes.List and answers cairnctl, until ctx ends. It never gives up on a volume.
-func Run(ctx context.Context, o Options) error {
-	n := &node{
+// NewKeeper returns a Keeper that records events until ctx ends. It sends no request before Run.
+//
+// Call it before any Kubernetes client of the process is in use. The provisioner's library writes to client-go's global scheme, which
+// has no lock, and Go ends a process that decodes an object at that moment.
+func NewKeeper(ctx context.Context, o Options) *Keeper {
+	k := &Keeper{
 		Options: o,
 		volumes: coreinformers.NewPersistentVolumeInformer(o.Client, controller.DefaultResyncPeriod, cache.Indexers{}),
 		claims:  coreinformers.NewPersistentVolumeClaimInformer(o.Client, metav1.NamespaceAll, controller.DefaultResyncPeriod, cache.Indexers{}),
 		classes: storageinformers.NewStorageClassInformer(o.Client, 0, cache.Indexers{}),
 	}
-	all := []cache.SharedIndexInformer{n.volumes, n.claims, n.classes}
 	if o.Server {
-		n.nodes = coreinformers.NewNodeInformer(o.Client, 0, cache.Indexers{})
-		all = append(all, n.nodes)
+		k.nodes = coreinformers.NewNodeInformer(o.Client, 0, cache.Indexers{})
 	}
-	provisioning := controller.NewProvisionController(ctx, o.Client, provisionerName, provisioner{n}, controller.LeaderElection(false),
+	k.provisioning = controller.NewProvisionController(ctx, o.Client, provisionerName, provisioner{k}, controller.LeaderElection(false),
 		controller.Threadiness(1), controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
-		controller.VolumesInformer(n.volumes), controller.ClaimsInformer(n.claims), controller.ClassesInformer(n.classes))
+		controller.VolumesInformer(k.volumes), controller.ClaimsInformer(k.claims), controller.ClassesInformer(k.classes))
+	return k
+}
+
+// Run makes and removes the volumes of the node, keeps its volumes.List and answers cairnctl, until ctx ends. It never gives up on a
+// volume. A Keeper runs once.
+func (k *Keeper) Run(ctx context.Context) error {
+	all := []cache.SharedIndexInformer{k.volumes, k.claims, k.classes}
+	if k.Server {
+		all = append(all, k.nodes)
+	}
 	changed, err := changes.Start(ctx, all...)
 	if err != nil {
 		return err
 	}
-	l, err := rootsocket.Listen(o.Socket)
+	l, err := rootsocket.Listen(k.Socket)
 	if err != nil {
 		return err
 	}
 	var parts sync.WaitGroup
 	defer parts.Wait()
 	defer l.Close()
-	parts.Go(func() { provisioning.Run(ctx) })
-	parts.Go(func() { n.serve(ctx, l) })
+	parts.Go(func() { k.provisioning.Run(ctx) })
+	parts.Go(func() { k.serve(ctx, l) })
 	for {
-		n.save()
-		n.recordClaims()
+		k.save()
+		k.recordClaims()
 		if !changed.Wait(ctx, recheck) || retry.Pause(ctx, settle) != nil {
 			return nil
 		}
@@ -94,37 +106,37 @@ func Run(ctx context.Context, o Options) error {
 }
 
 // save writes the list if it has changed.
-func (n *node) save() {
-	n.saving.Lock()
-	defer n.saving.Unlock()
-	if err := n.list().Save(n.ListPath); err != nil {
-		n.Log.Error("list of volumes not written", "error", err)
+func (k *Keeper) save() {
+	k.saving.Lock()
+	defer k.saving.Unlock()
+	if err := k.list().Save(k.ListPath); err != nil {
+		k.Log.Error("list of volumes not written", "error", err)
 	}
 }
 
 // list returns what the caches say now.
-func (n *node) list() volumes.List {
-	l := volumes.List{Node: n.Node}
-	for _, pv := range changes.List[corev1.PersistentVolume](n.volumes) {
+func (k *Keeper) list() volumes.List {
+	l := volumes.List{Node: k.Node}
+	for _, pv := range changes.List[corev1.PersistentVolume](k.volumes) {
 		if directory(pv) == "" {
 			continue
 		}
 		v := describe(pv)
-		claim := cached[corev1.PersistentVolumeClaim](n.claims, v.ClaimName())
+		claim := cached[corev1.PersistentVolumeClaim](k.claims, v.ClaimName())
 		switch {
 		case isLocalPath(pv) && isBound(pv, claim):
 			v.Backup = claim.Annotations[volumes.BackupAnnotation] == "true"
-			v.NodeGone = n.isGone(v.Node)
+			v.NodeGone = k.isGone(v.Node)
 			l.Volumes = append(l.Volumes, v)
-		case v.Node == n.Node || v.Node == "":
+		case v.Node == k.Node || v.Node == "":
 			l.Unbound = append(l.Unbound, v)
 		}
 	}
-	for _, c := range changes.List[corev1.PersistentVolumeClaim](n.claims) {
-		if c.Spec.VolumeName == "" && c.Annotations[selectedNode] == n.Node {
+	for _, c := range changes.List[corev1.PersistentVolumeClaim](k.claims) {
+		if c.Spec.VolumeName == "" && c.Annotations[selectedNode] == k.Node {
 			l.Waiting = append(l.Waiting, c.Namespace+"/"+c.Name)
 		}
-		if warning := backupWarning(c, cached[corev1.PersistentVolume](n.volumes, c.Spec.VolumeName)); warning != "" && n.Server {
+		if warning := backupWarning(c, cached[corev1.PersistentVolume](k.volumes, c.Spec.VolumeName)); warning != "" && k.Server {
 			l.Warnings = append(l.Warnings, warning)
 		}
 	}
@@ -135,36 +147,36 @@ func (n *node) list() volumes.List {
 	slices.SortFunc(l.Unbound, byClaim)
 	slices.Sort(l.Waiting)
 	slices.Sort(l.Warnings)
-	for _, dir := range n.dirs(l) {
+	for _, dir := range k.dirs(l) {
 		l = l.With(dir)
 	}
-	return l.With(n.Dir)
+	return l.With(k.Dir)
 }
 
 // isGone reports whether this is a server, and the cluster has no Node of that name. The own Node may not be registered yet.
-func (n *node) isGone(name string) bool {
-	if n.nodes == nil || name == n.Node {
+func (k *Keeper) isGone(name string) bool {
+	if k.nodes == nil || name == k.Node {
 		return false
 	}
-	return cached[corev1.Node](n.nodes, name) == nil
+	return cached[corev1.Node](k.nodes, name) == nil
 }
 
 // dirs returns where this machine may have volumes beside Dir, sorted. A place stays after its class is gone, while it has directories.
-func (n *node) dirs(l volumes.List) []string {
+func (k *Keeper) dirs(l volumes.List) []string {
 	var all []string
-	for _, class := range changes.List[storagev1.StorageClass](n.classes) {
+	for _, class := range changes.List[storagev1.StorageClass](k.classes) {
 		if dir := class.Parameters[nodePath]; class.Provisioner == provisionerName && filepath.IsAbs(dir) {
 			all = append(all, filepath.Clean(dir))
 		}
 	}
 	for _, v := range l.Volumes {
-		if v.Node == n.Node && v.MadeByProvisioner() {
+		if v.Node == k.Node && v.MadeByProvisioner() {
 			all = append(all, filepath.Dir(v.Path))
 		}
 	}
-	before, _ := volumes.Load(n.ListPath) // there may be none
+	before, _ := volumes.Load(k.ListPath) // there may be none
 	for _, dir := range before.Dirs {
-		if dir == n.Dir || slices.Contains(all, dir) {
+		if dir == k.Dir || slices.Contains(all, dir) {
 			continue
 		}
 		if left, _ := (volumes.List{Dirs: []string{dir}}).Scan(); len(left) > 0 {
@@ -176,18 +188,18 @@ func (n *node) dirs(l volumes.List) []string {
 }
 
 // recordClaims writes each claim of this node to its directory. The claim is gone when its volume is released.
-func (n *node) recordClaims() {
-	for _, pv := range changes.List[corev1.PersistentVolume](n.volumes) {
+func (k *Keeper) recordClaims() {
+	for _, pv := range changes.List[corev1.PersistentVolume](k.volumes) {
 		v := describe(pv)
-		claim := cached[corev1.PersistentVolumeClaim](n.claims, v.ClaimName())
-		own := isLocalPath(pv) && v.Node == n.Node
+		claim := cached[corev1.PersistentVolumeClaim](k.claims, v.ClaimName())
+		own := isLocalPath(pv) && v.Node == k.Node
 		if !own || !isBound(pv, claim) {
 			continue
 		}
 		record := recordOf(claim)
 		record.Retain = pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 		if err := volumes.WriteClaim(v.Path, record); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			n.Log.Debug("claim not recorded at its directory", "claim", v.ClaimName(), "error", err) // not all file systems can
+			k.Log.Debug("claim not recorded at its directory", "claim", v.ClaimName(), "error", err) // not all file systems can
 		}
 	}
 }
