@@ -174,7 +174,7 @@ func (s *System) bringImages(ctx context.Context, w *writer, o Options) error {
 }
 
 // imagesDir has the USB drive's container images that its seed has no room for.
-const imagesDir = "/var/lib/cairn/images"
+const imagesDir = partition.DataImages
 
 // fill writes seed and slot of a disk that has its partitions. Its CAIRN_SYS is mounted at dir.
 func (s *System) fill(ctx context.Context, w *writer, dir string, o Options) error {

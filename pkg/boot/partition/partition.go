@@ -43,6 +43,9 @@ const (
 // SeedImages is the folder on CAIRN_SYS whose container images every start imports.
 const SeedImages = "seed/images"
 
+// DataImages is the directory on the data partition whose container images a machine imports.
+const DataImages = "/var/lib/cairn/images"
+
 // Partition numbers. images/grub.cfg names the first three.
 const (
 	SystemNumber = 1

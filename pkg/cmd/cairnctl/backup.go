@@ -21,6 +21,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	clustervolumes "github.com/cairn-os/cairn/pkg/cluster/volumes"
@@ -51,6 +52,8 @@ type backupResult struct {
 	File string `json:"file"`
 	// NotOptedIn are the claims, as NAMESPACE/NAME, that have files on this machine and have not asked for backups.
 	NotOptedIn []string `json:"not_opted_in,omitempty"`
+	// ImageDirs are the directories to which the owner has copied container images. No backup has them.
+	ImageDirs []string `json:"image_dirs,omitempty"`
 }
 
 func backupCommand(n node) *cobra.Command {
@@ -76,7 +79,7 @@ func backupCommand(n node) *cobra.Command {
 		if err != nil {
 			return r, err
 		}
-		r.NotOptedIn = n.claimsNotOptedIn()
+		r.NotOptedIn, r.ImageDirs = n.claimsNotOptedIn(), imageDirs(n.root)
 		write := func(w io.Writer) (err error) {
 			r.Summary, err = n.writeBackup(ctx, w, to, cmd.ErrOrStderr())
 			return err
@@ -110,10 +113,13 @@ func printBackup(w io.Writer, r backupResult) error {
 	if len(r.Volumes) == 0 || len(r.NotOptedIn) > 0 {
 		fmt.Fprintf(w, "A volume is backed up only if its claim has the annotation %s=true.\n", clustervolumes.BackupAnnotation)
 	}
+	for _, dir := range r.ImageDirs {
+		fmt.Fprintf(w, "The container images in %s are not included. Keep a copy of them for a restore.\n", dir)
+	}
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(w, "Warning: %s\n", warning)
 	}
-	_, err := fmt.Fprintln(w, "Keep it off this machine, and check it there with `cairnctl backup verify`.")
+	_, err := fmt.Fprintln(w, "Keep the backup off this machine, and check it there with `cairnctl backup verify`.")
 	return err
 }
 
@@ -261,6 +267,16 @@ func (n node) claimsNotOptedIn() (claims []string) {
 		}
 	}
 	return claims
+}
+
+// imageDirs returns backupResult.ImageDirs for the machine below root.
+func imageDirs(root string) (paths []string) {
+	for _, dir := range []string{filepath.Join(root, partition.DataImages), filepath.Join(sources.SeedRoot(root), partition.SeedImages)} {
+		if files, _ := os.ReadDir(dir); len(files) > 0 { // most machines have neither directory
+			paths = append(paths, dir)
+		}
+	}
+	return paths
 }
 
 // addSnapshot has the store take a snapshot, which s reads when it is written.

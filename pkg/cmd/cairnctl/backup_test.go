@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
 func TestAddVolumes(t *testing.T) {
@@ -105,5 +106,25 @@ func TestBackupNamesClaimsThatHaveNotOptedIn(t *testing.T) {
 	const want = "shop/receipts are not included.\nThe files of the claim shop/logs are not included.\nA volume is backed up only if"
 	if err := printBackup(&out, r); err != nil || len(r.NotOptedIn) != 2 || !strings.Contains(out.String(), want) {
 		t.Errorf("it prints\n%s%v; want only %q", &out, err, want)
+	}
+}
+
+func TestBackupNamesImageDirs(t *testing.T) {
+	root := t.TempDir()
+	printed := func() string {
+		var out strings.Builder
+		if err := printBackup(&out, backupResult{ImageDirs: imageDirs(root)}); err != nil {
+			t.Fatal(err)
+		}
+		return strings.ReplaceAll(out.String(), root, "")
+	}
+	if got := printed(); strings.Contains(got, "images") {
+		t.Errorf("without archives it prints\n%s", got)
+	}
+	for _, dir := range []string{"/var/lib/cairn/images", sources.System + "/seed/images"} {
+		plant(t, root, map[string]string{dir + "/till.tar": ""})
+		if got, want := printed(), "images in "+dir+" are not included"; !strings.Contains(got, want) {
+			t.Errorf("it prints\n%swant %q", got, want)
+		}
 	}
 }

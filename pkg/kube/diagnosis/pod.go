@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 )
 
@@ -21,8 +22,6 @@ const (
 	startTime = 5 * time.Minute
 	// shortRun is how long a container that keeps failing must run to count as recovered.
 	shortRun = 30 * time.Second
-	// imageDir is where a node takes images from files; see package airgap.
-	imageDir = "/var/lib/cairn/images"
 )
 
 // failingPods returns one finding for the pods of each owner, those of kube-system first: other pods may need them. warnings are the
@@ -182,7 +181,7 @@ func missingImage(pod *corev1.Pod, c corev1.ContainerStatus) (text, advice strin
 	if parts := strings.Split(c.State.Waiting.Message, ": "); len(parts) > 1 {
 		text += " and cannot pull it: " + parts[len(parts)-1]
 	}
-	advice = fmt.Sprintf("Check its name and the registry, or copy an archive of the image to %s on %s", imageDir, pod.Spec.NodeName)
+	advice = fmt.Sprintf("Check its name and the registry, or copy an archive of the image to %s on %s", partition.DataImages, pod.Spec.NodeName)
 	alwaysPulls := slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(spec corev1.Container) bool {
 		return spec.Name == c.Name && spec.ImagePullPolicy == corev1.PullAlways
 	})
