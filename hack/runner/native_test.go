@@ -82,6 +82,7 @@ func TestNativeMachine(t *testing.T) {
 			t.Errorf("writable: %s; want %s", got, want)
 		}
 	})
+	t.Run("stdin", func(t *testing.T) { testStdin(t, m) })
 	t.Run("secrets are encrypted at rest", func(t *testing.T) { testSecretAtRest(t, m, cluster, state) })
 	t.Run("restore", func(t *testing.T) { testRestore(t, m, cluster) })
 	t.Run("kill -9", func(t *testing.T) {

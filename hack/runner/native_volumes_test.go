@@ -87,10 +87,6 @@ func TestNativeVolumes(t *testing.T) {
 	openTill(t, m, "vol-tried")
 	does(t, m, "kubectl run bare --image cairn.local/hello:1")
 
-	t.Log("A large file is sent as troubleshooting.md says.")
-	does(t, m, "head -c 5000000 /dev/zero | kubectl exec -i deploy/till -- /bin/busybox sh -c 'cat > /data/dump && sync'")
-	shows(t, m, inPod("deploy/till", "wc -c < /data/dump"), "^5000000$")
-
 	m = f.rename("vol-tried", "vol-shop")
 	shows(t, m, "kubectl get nodes -o name", "^node/vol-shop$")
 	showsSales(t, m)

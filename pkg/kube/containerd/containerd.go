@@ -64,7 +64,7 @@ func DefaultOptions() Options {
 		CNIConfDir: "/etc/cni/net.d",
 		PauseImage: PauseImage,
 		ShimCgroup: "/cairn/shims",
-		ImageDirs:  []string{"/usr/share/cairn/images", "/var/lib/cairn/images", filepath.Join(sources.SeedRoot("/"), partition.SeedImages)},
+		ImageDirs:  []string{"/usr/share/cairn/images", partition.DataImages, filepath.Join(sources.SeedRoot("/"), partition.SeedImages)},
 		ImageState: "/var/lib/cairn/containerd/air-gap.json",
 	}
 }
@@ -93,6 +93,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 		return err
 	}
 	relayStreams(log)
+	keepStdinOpen()
 	asked := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
