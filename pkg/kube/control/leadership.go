@@ -312,7 +312,16 @@ func (l *lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 
 // Create implements resourcelock.Interface.
 func (l *lock) Create(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
+	l.countServers(ctx)
 	return l.wrote(time.Now(), r, l.LeaseLock.Create(ctx, r))
+}
+
+// countServers updates single. It comes before each write, also the one that takes the lease: by the first renewal, the start of the
+// controllers may have left a slow machine too busy to answer.
+func (l *lock) countServers(ctx context.Context) {
+	if alone, err := l.alone(ctx); err == nil {
+		l.single = alone
+	}
 }
 
 // Update implements resourcelock.Interface. It skips a renewal soon after another one, as each reaches the disk of every server. It also
@@ -321,19 +330,15 @@ func (l *lock) Create(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
 	now := time.Now()
 	renewal := r.HolderIdentity == l.Identity() && l.record.HolderIdentity == r.HolderIdentity
-	if renewal {
-		age := now.Sub(l.written)
-		if age < l.times.renew {
+	age := now.Sub(l.written)
+	if renewal && age < l.times.renew {
+		return nil
+	}
+	l.countServers(ctx)
+	if renewal && l.single {
+		r.LeaseDurationSeconds += int(l.times.alone / time.Second)
+		if age < l.times.alone && r.LeaseDurationSeconds == l.record.LeaseDurationSeconds {
 			return nil
-		}
-		if alone, err := l.alone(ctx); err == nil {
-			l.single = alone
-		}
-		if l.single {
-			r.LeaseDurationSeconds += int(l.times.alone / time.Second)
-			if age < l.times.alone && r.LeaseDurationSeconds == l.record.LeaseDurationSeconds {
-				return nil
-			}
 		}
 	}
 	err := l.wrote(now, r, l.LeaseLock.Update(ctx, r))

@@ -160,17 +160,22 @@ func TestAloneKeepsLease(t *testing.T) {
 		servers []string
 		write   error  // the answer to each renewal
 		holder  string // of the lease that is read; empty if reads fail too
+		earlier string // holder of the lease before the start; empty in a new cluster
+		atOnce  bool   // the failure comes before the first renewal
 		keeps   bool
 	}{
 		{name: "alone", servers: one, write: silent, keeps: true},
 		{name: "one of two", servers: two, write: silent},
+		{name: "alone, at its first start", servers: one, write: silent, atOnce: true, keeps: true},
+		{name: "alone, at a later start", servers: one, write: silent, earlier: "shop-1_dead", atOnce: true, keeps: true},
+		{name: "one of two, at its start", servers: two, write: silent, atOnce: true},
 		{name: "alone, and a write landed late", servers: one, write: conflict, keeps: true},
 		{name: "alone, but another took it", servers: one, write: conflict, holder: "shop-2_x"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var over atomic.Bool
-				l, client := testLeadershipOf(t, "", func(ctx context.Context, started func()) error {
+				l, client := testLeadershipOf(t, tt.earlier, func(ctx context.Context, started func()) error {
 					defer over.Store(true)
 					return willing(ctx, started)
 				})
@@ -186,7 +191,9 @@ func TestAloneKeepsLease(t *testing.T) {
 				if err := l.awaitSettled(ctx); err != nil {
 					t.Fatal(err)
 				}
-				time.Sleep(l.times.renew + 3*l.times.retry) // it has looked around
+				if !tt.atOnce {
+					time.Sleep(l.times.renew + 3*l.times.retry)
+				}
 				client.PrependReactor("*", "*", func(a clienttesting.Action) (bool, runtime.Object, error) {
 					switch {
 					case a.Matches("update", "leases"):
