@@ -8,6 +8,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/linux/loadavg"
 )
 
 // Status is what a node knows about itself. Parts that nobody could ask stay zero: without cairnd there is no Node. A
@@ -73,10 +75,11 @@ type Status struct {
 	Hardware Hardware `json:"hardware,omitzero"`
 }
 
-// Hardware is the machine's serial number, its temperature, and its free disk and memory. What the machine does not tell is zero.
+// Hardware is the machine's serial number, its temperature, its load, and its free disk and memory. What the machine does not tell is zero.
 type Hardware struct {
-	Serial       string   `json:"serial,omitempty"`
-	TemperatureC *float64 `json:"temperature_c,omitempty"` // of the hottest sensor
+	Serial       string       `json:"serial,omitempty"`
+	TemperatureC *float64     `json:"temperature_c,omitempty"` // of the hottest sensor
+	Load         loadavg.Load `json:"load,omitzero"`
 	// DiskBytes is the size of the data partition, and DiskFreeBytes what pods can still use of it.
 	DiskBytes     int64 `json:"disk_bytes"`
 	DiskFreeBytes int64 `json:"disk_free_bytes"`
@@ -260,6 +263,8 @@ type Process struct {
 	GroupBytes     int64  `json:"group_bytes,omitempty"`
 	GroupPeakBytes int64  `json:"group_peak_bytes,omitempty"`
 	Log            string `json:"log,omitempty"` // path of its log file
+	// Starved says that a Silent process waits for a CPU of an overloaded machine. Init then gives it more time.
+	Starved bool `json:"starved,omitempty"`
 	// AddressPercent is how much of its address space the main process has mapped; only on machines with 32 bits.
 	AddressPercent int64 `json:"address_percent,omitempty"`
 }

@@ -83,7 +83,6 @@ func (s Status) judge() Verdict {
 		}
 	}
 	checkFails := s.Health != nil && !s.Health.Healthy
-	aboutNode := checkFails && s.Node != nil && strings.HasPrefix(s.Health.Text, "node: ")
 	switch n := s.Node; {
 	case s.Store != nil && !s.Store.Healthy:
 		return Verdict{Problem: "the store: " + s.Store.Text, Advice: "See `cairnctl store status`."}
@@ -91,7 +90,7 @@ func (s Status) judge() Verdict {
 		return Verdict{Problem: "no API server answers: " + n.Message, ForS: since(n.LastReadyS), Advice: "See `cairnctl status` on the servers. " + reconnectAdvice}
 	case n != nil && !n.Ready:
 		return Verdict{Problem: "the Node is not Ready: " + n.Reason + ": " + n.Message, ForS: since(n.LastReadyS), Advice: "See `cairnctl logs node`."}
-	case checkFails && !aboutNode: // of the Node, n knows more
+	case checkFails && !s.NodeRecovered():
 		return Verdict{Problem: "a check fails: " + s.Health.Text, Advice: "See `cairnctl help troubleshooting`."}
 	case s.Config != nil && s.Config.Problem != "":
 		return Verdict{Problem: "the configuration is wrong, and an earlier one is in use", Advice: "Fix the errors below, and restart the machine."}
@@ -119,6 +118,14 @@ func (s Status) judge() Verdict {
 		return v
 	}
 	return s.Workloads.Judge()
+}
+
+// NodeRecovered reports whether the last health check failed for the Node, and the Node is Ready now.
+func (s Status) NodeRecovered() bool {
+	if s.Health == nil || s.Health.Healthy || s.Node == nil {
+		return false
+	}
+	return s.Node.Ready && strings.HasPrefix(s.Health.Text, "node: ")
 }
 
 func (s Status) judgeSeedBackup() Verdict {
@@ -168,6 +175,9 @@ func (p Process) problem() (problem, advice string) {
 		}
 		return "", ""
 	case Silent:
+		if p.Starved {
+			return p.Name + " does not answer, because it waits for a CPU", "The machine is overloaded: `top` shows by what."
+		}
 		return p.Name + " does not answer", "Init restarts it after a minute."
 	case "stopped":
 		return p.Name + " was stopped", fmt.Sprintf("Start it with `cairnctl start %s`.", p.Name)

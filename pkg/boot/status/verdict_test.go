@@ -25,6 +25,9 @@ func TestVerdict(t *testing.T) {
 			UptimeS: 100, Processes: []Process{ready("store"), {Name: "node", State: Silent, SinceS: 65}},
 			Node: &Node{Reason: "KubeletAway", Message: "the process node is silent"}, Health: &Health{Text: "node: not Ready"},
 		},
+		"Unhealthy for 3m: control does not answer, because it waits for a CPU. The machine is overloaded: `top` shows by what.": {
+			UptimeS: 300, Processes: []Process{{Name: "control", State: Silent, SinceS: 120, Starved: true}},
+		},
 		"Unhealthy for 3m: store is starting: no-leader: start the other servers. See `cairnctl logs store` if that lasts.": {
 			UptimeS: 200, Processes: []Process{{Name: "store", State: "starting", SinceS: 20, Message: "no-leader:  start the\nother servers."}, {Name: "control", State: "waiting"}},
 		},

@@ -36,6 +36,10 @@ const (
 	sayEvery     = 10 * time.Second // between two status messages of one service on the console
 )
 
+// starvedPeriods is for how many periods of its watchdog a process may be silent while it waits for a CPU. There is a limit, because one
+// that spins on an overloaded machine looks the same.
+const starvedPeriods = 10
+
 // action is what a transition asks the supervisor to do, in this order.
 type action struct {
 	kind actionKind
@@ -86,6 +90,7 @@ type machine struct {
 	ready    time.Duration // 0: not ready
 	heard    time.Duration // the last sign of life of a Ready process
 	blocked  time.Duration // when it was last seen to wait for a disk
+	queued   time.Duration // when it was last seen to wait for a CPU
 	looked   time.Duration // the last tick
 	lastExit string
 	message  string        // the last STATUS= of the process
@@ -197,6 +202,29 @@ func (m *machine) waits(now time.Duration) ([]action, error) {
 	return nil, nil
 }
 
+// starves notes that the process waits for a CPU of an overloaded machine. A restart would only add to the load.
+func (m *machine) starves(now time.Duration) ([]action, error) {
+	m.queued = now
+	return nil, nil
+}
+
+// starved reports whether a silent process has lately waited for a CPU.
+func (m *machine) starved() bool { return m.silent() && m.lately(m.queued) }
+
+// lately reports whether the process has not had the time for two signs of life since a moment.
+func (m *machine) lately(moment time.Duration) bool { return m.looked-moment <= m.svc.Watchdog/3 }
+
+// hangs reports whether the process has been silent for too long.
+func (m *machine) hangs() bool {
+	switch {
+	case m.lately(m.blocked):
+		return false
+	case m.starved():
+		return m.silence() > starvedPeriods*m.svc.Watchdog
+	}
+	return m.silence() > m.svc.Watchdog
+}
+
 // silence is how long a ready process with a watchdog has given no sign of life.
 func (m *machine) silence() time.Duration {
 	if m.state != Ready || m.svc.Watchdog == 0 {
@@ -281,7 +309,7 @@ func (m *machine) finish(now, ran time.Duration) action {
 func (m *machine) tick(now time.Duration) ([]action, error) {
 	m.look(now)
 	acts := m.tell(now)
-	if m.silence() > m.svc.Watchdog && now-m.blocked > m.svc.Watchdog/3 {
+	if m.hangs() {
 		acts = append(acts, logf("%s (pid %d) hangs, it gave no sign of life for %s: stop it and start it again",
 			m.svc.Name, m.pid, short(m.silence())), action{kind: actTail})
 		m.hung = true

@@ -430,3 +430,23 @@ func TestWatchdog(t *testing.T) {
 		t.Errorf("the console does not tell:\n%s", text)
 	}
 }
+
+func TestWaitsForCPU(t *testing.T) {
+	w := run(t, Service{Name: "spinner", Argv: []string{"sh", "-c", "while :; do :; done"}})
+	idle, overloaded := filepath.Join(w.dir, "idle"), filepath.Join(w.dir, "overloaded")
+	for path, text := range map[string]string{idle: "1.00 1.00 1.00 2/80 900", overloaded: "1.00 1.00 1.00 9000/9080 9900"} {
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	u := unit{m: &machine{pid: w.ready("spinner").PID}}
+	w.process("spinner", "waiting for a CPU", func(status.Process) bool { return u.waitsForCPU(overloaded) })
+	if u.waitsForCPU(idle) {
+		t.Error("a process that spins on an idle machine counts as waiting for a CPU")
+	}
+	if err := syscall.Kill(u.m.pid, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	defer syscall.Kill(u.m.pid, syscall.SIGCONT)
+	w.process("spinner", "seen to stand still", func(status.Process) bool { return !u.waitsForCPU(overloaded) })
+}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/loadavg"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/reaper"
 )
@@ -87,6 +88,9 @@ func (s *Supervisor) turn(stop bool) (nap time.Duration, finished bool) {
 		}
 		if u.m.silent() && u.waitsForDisk() {
 			s.do(u, u.m.waits)
+		}
+		if u.m.silent() && u.waitsForCPU(loadavg.Path) {
+			s.do(u, u.m.starves)
 		}
 		s.do(u, u.m.tick)
 	}

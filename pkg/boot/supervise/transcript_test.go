@@ -106,6 +106,9 @@ func play(t *testing.T, transcript string) string {
 		if m.silent() {
 			fmt.Fprintf(&out, ", silent for %s", m.silence())
 		}
+		if m.starved() {
+			fmt.Fprint(&out, ", starved")
+		}
 		fmt.Fprintln(&out)
 	}
 	return out.String()
@@ -128,6 +131,15 @@ func feed(t *testing.T, m *machine, now time.Duration, event string) ([]action, 
 		return m.alive(now)
 	case "waits":
 		return m.waits(now)
+	case "starves": // the turns of a loop that finds the process runnable, until one has a result
+		for m.looked < now {
+			at := min(now, m.looked+maxNap)
+			m.starves(at)
+			if acts, err := m.tick(at); len(acts) > 0 || err != nil {
+				return acts, err
+			}
+		}
+		return nil, nil
 	case "tick":
 		return m.tick(now)
 	case "turns": // the ticks of an idle loop, until one has a result

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
+	"github.com/cairn-os/cairn/pkg/linux/loadavg"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/reaper"
 )
@@ -133,7 +134,7 @@ func (u *unit) describe() status.Process {
 	m := u.m
 	p := status.Process{
 		Name: m.svc.Name, State: string(m.state), SinceS: status.InSeconds(u.since), PID: m.pid, Restarts: max(0, m.starts-1),
-		LastExit: m.lastExit, Message: m.message, Log: u.out.path,
+		LastExit: m.lastExit, Message: m.message, Log: u.out.path, Starved: m.starved(),
 	}
 	if m.silent() {
 		p.State, p.SinceS = status.Silent, status.InSeconds(m.heard)
@@ -144,12 +145,21 @@ func (u *unit) describe() status.Process {
 	return p
 }
 
-// waitsForDisk reports whether a thread of the main process waits in the kernel, mostly for a disk: state D in proc_pid_stat(5).
-func (u *unit) waitsForDisk() bool {
+// waitsForDisk reports whether a thread of the main process waits in the kernel, mostly for a disk.
+func (u *unit) waitsForDisk() bool { return u.hasThread("D") }
+
+// waitsForCPU reports whether a thread of the main process is runnable, while the file at loadPath says that many others are, too.
+func (u *unit) waitsForCPU(loadPath string) bool {
+	load, err := loadavg.Read(loadPath)
+	return err == nil && load.Contended() && u.hasThread("R")
+}
+
+// hasThread reports whether a thread of the main process is in a state of proc_pid_stat(5).
+func (u *unit) hasThread(state string) bool {
 	threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", u.m.pid))
 	return err == nil && slices.ContainsFunc(threads, func(path string) bool {
 		stat, err := os.ReadFile(path) // fails if the thread has ended
-		return err == nil && bytes.HasPrefix(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" D"))
+		return err == nil && bytes.HasPrefix(stat[bytes.LastIndexByte(stat, ')')+1:], []byte(" "+state))
 	})
 }
 

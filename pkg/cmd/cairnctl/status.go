@@ -85,7 +85,7 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "Node\t%s\n", nodeText(st))
 	}
 	if st.Health != nil {
-		fmt.Fprintf(t, "Health\t%s\n", healthText(*st.Health))
+		fmt.Fprintf(t, "Health\t%s\n", healthText(st))
 	}
 	if st.DataDisk != "" {
 		fmt.Fprintf(t, "Data disk\t%s\n", st.DataDisk)
@@ -195,6 +195,12 @@ func printHardware(w io.Writer, h status.Hardware) {
 	if h.MemoryBytes > 0 {
 		fmt.Fprintf(w, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
 	}
+	switch {
+	case h.Load.Overloaded():
+		fmt.Fprintf(w, "Load\t%s: overloaded, processes wait for a CPU or the disk\n", h.Load)
+	case h.Load.CPUs > 0:
+		fmt.Fprintf(w, "Load\t%s\n", h.Load)
+	}
 	if h.TemperatureC != nil {
 		fmt.Fprintf(w, "Temperature\t%.0f °C\n", *h.TemperatureC)
 	}
@@ -254,7 +260,8 @@ func writtenText(written map[string]int64, uptime status.Seconds) string {
 	return fmt.Sprintf("%.1f %s: %s", float64(total)*scale, unit, strings.Join(each, ", "))
 }
 
-func healthText(h status.Health) string {
+func healthText(st status.Status) string {
+	h := st.Health
 	text := "all checks pass"
 	if !h.Healthy {
 		text = h.Text
@@ -262,7 +269,10 @@ func healthText(h status.Health) string {
 	if h.AgeS > 0 {
 		text += fmt.Sprintf(" (%s ago)", h.AgeS.Rough())
 	}
-	if h.Alarmed {
+	switch {
+	case st.NodeRecovered():
+		text += "; the Node is Ready again"
+	case h.Alarmed:
 		text = "ALARM: " + text
 	}
 	if h.Restarted {

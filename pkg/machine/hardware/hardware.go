@@ -1,4 +1,4 @@
-// Package hardware reads a machine's serial number, its temperature, and how much of its disk and memory is free.
+// Package hardware reads a machine's serial number, its temperature, its load, and how much of its disk and memory is free.
 package hardware
 
 import (
@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/loadavg"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 )
 
@@ -20,6 +21,7 @@ func Read(root string) status.Hardware {
 	h := status.Hardware{Serial: serial(root), TemperatureC: temperature(root)}
 	h.MemoryBytes, _ = meminfo.Field(filepath.Join(root, meminfo.Path), "MemTotal")
 	h.MemoryFreeBytes, _ = meminfo.Field(filepath.Join(root, meminfo.Path), "MemAvailable")
+	h.Load, _ = loadavg.Read(filepath.Join(root, loadavg.Path))
 	var disk unix.Statfs_t
 	if unix.Statfs(filepath.Join(root, "/var"), &disk) == nil {
 		h.DiskBytes, h.DiskFreeBytes = int64(disk.Blocks)*int64(disk.Bsize), int64(disk.Bavail)*int64(disk.Bsize)

@@ -1,0 +1,38 @@
+//go:build linux
+
+package main
+
+import (
+	"regexp"
+	"testing"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
+)
+
+func TestStatusShowsLoad(t *testing.T) {
+	p, _ := world(t)
+	p.root = t.TempDir()
+	for load, want := range map[string]string{"0.25": `\nLoad +0.25 on \d+ CPUs?\n`, "9999.00": `\nLoad +9999.00 on \d+ CPUs?: overloaded`} {
+		plant(t, p.root, map[string]string{"/proc/loadavg": load + " 0.10 0.05 1/80 900\n"})
+		if out, _, _ := cairnctl(t, p, "status"); !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("the status lacks %q:\n%s", want, out)
+		}
+	}
+}
+
+func TestAlarmAgreesWithVerdict(t *testing.T) {
+	for _, tt := range []struct {
+		failed         string
+		ready, healthy bool
+		want           string
+	}{
+		{failed: "node: not Ready", want: "ALARM: node: not Ready (18s ago)"},
+		{failed: "node: not Ready", ready: true, healthy: true, want: "node: not Ready (18s ago); the Node is Ready again"},
+		{failed: "printer: refused", ready: true, want: "ALARM: printer: refused (18s ago)"},
+	} {
+		st := status.Status{Node: &status.Node{Ready: tt.ready}, Health: &status.Health{Alarmed: true, Text: tt.failed, AgeS: 18}}
+		if got, verdict := healthText(st), st.Judge(); got != tt.want || verdict.Healthy != tt.healthy {
+			t.Errorf("%q stands below %q; want %q, healthy: %v", got, verdict, tt.want, tt.healthy)
+		}
+	}
+}
