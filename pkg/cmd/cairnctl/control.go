@@ -23,7 +23,7 @@ func askControl[T any](ctx context.Context, n node, ask func(*controlapi.Client,
 	c.Operator = operatorName(os.Getenv)
 	answer, err := ask(c, ctx)
 	if !down(err) {
-		return answer, err
+		return answer, explain(err)
 	}
 	st, nodeErr := n.status(ctx)
 	switch {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"os"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -33,6 +34,11 @@ func down(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED)
 }
 
+// timedOut reports whether an answer did not come in time.
+func timedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
+
 // explain adds to an error what its reader can do.
 func explain(err error) error {
 	switch {
@@ -42,6 +48,8 @@ func explain(err error) error {
 		return fmt.Errorf("%w (are you root?)", err)
 	case down(err):
 		return fmt.Errorf("%w: neither cairnd nor init answers; run cairnctl on the node itself, or give --node NAME: %w", errUnreachable, err)
+	case timedOut(err):
+		return fmt.Errorf("no answer in time: see 'cairnctl status', and check with 'top' whether the machine is overloaded (%w)", err)
 	}
 	return err
 }
@@ -51,7 +59,7 @@ func (n node) status(ctx context.Context) (status.Status, error) {
 	asking, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
 	st, err := machineapi.NewClient(n.daemon).Status(asking)
-	hangs := errors.Is(err, context.DeadlineExceeded)
+	hangs := timedOut(err)
 	if !hangs && !down(err) {
 		return st, explain(err)
 	}

@@ -35,6 +35,9 @@ func (n node) askStore(ctx context.Context, f func(context.Context, *storeapi.Cl
 	c := storeapi.Open(n.paths.store)
 	defer c.Close()
 	err := f(ctx, c)
+	if timedOut(err) {
+		return explain(err)
+	}
 	if !down(err) {
 		return err
 	}

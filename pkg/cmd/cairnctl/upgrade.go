@@ -74,6 +74,8 @@ func upgradeCommand(n node) *cobra.Command {
 			return plan, nil
 		case ctx.Err() != nil:
 			return plan, errors.New("interrupted; the upgrade continues: see \"cairnctl upgrade status\", or end it with \"cairnctl upgrade cancel\"")
+		case initctl.HungUp(err), errors.Is(err, io.ErrUnexpectedEOF):
+			return plan, errors.New("cairnd or the machine restarted during the upgrade; \"cairnctl upgrade status\" shows how it continues")
 		}
 		return plan, explain(err)
 	}, func(w io.Writer, plan upgrade.Plan) error {
