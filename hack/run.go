@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 	"golang.org/x/term"
 
 	"github.com/cairn-os/cairn/hack/runner"
@@ -128,7 +129,7 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	}
 	go func() {
 		if err := demonstrate(ctx, o, m, built, out); err != nil && ctx.Err() == nil {
-			fmt.Fprintf(out, "\r\n==> No pod serves its page: %s\r\n", strings.ReplaceAll(err.Error(), "\n", "\r\n"))
+			fmt.Fprintf(out, "\n==> No pod serves its page: %v\n", err)
 		}
 	}()
 	select {
@@ -144,7 +145,7 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 func demonstrate(ctx context.Context, o runOptions, m runner.Machine, built *image.Output, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
-	say := func(text string) { fmt.Fprintf(out, "\r\n==> %s\r\n", text) }
+	say := func(text string) { fmt.Fprintf(out, "\n==> %s\n", text) }
 	if native, ok := m.(*runner.Native); ok {
 		say(fmt.Sprintf("nsenter --target %d --all --root cairnctl status", native.PID()))
 	}
@@ -258,12 +259,29 @@ func terminal(ctx context.Context) (context.Context, io.Reader, func() error, er
 	if !term.IsTerminal(fd) {
 		return ctx, nil, nothing, nil
 	}
-	state, err := term.MakeRaw(fd)
+	state, err := makeInputRaw(fd)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	ctx, leave := context.WithCancel(ctx)
 	return ctx, &escapeReader{r: os.Stdin, leave: leave}, func() error { return term.Restore(fd, state) }, nil
+}
+
+// makeInputRaw is term.MakeRaw, but a line feed still starts a new line. A machine in namespaces has no terminal of its own to do that.
+func makeInputRaw(fd int) (*term.State, error) {
+	state, err := term.MakeRaw(fd)
+	if err != nil {
+		return nil, err
+	}
+	modes, err := unix.IoctlGetTermios(fd, unix.TCGETS)
+	if err == nil {
+		modes.Oflag |= unix.OPOST | unix.ONLCR
+		err = unix.IoctlSetTermios(fd, unix.TCSETS, modes)
+	}
+	if err != nil {
+		return nil, errors.Join(err, term.Restore(fd, state))
+	}
+	return state, nil
 }
 
 // escapeReader passes keys on and watches for Ctrl-A X.
