@@ -235,6 +235,8 @@ func icmpIn(t *testing.T, n *Node) int {
 	return 0
 }
 
+// TestImpair judges a delay by the fastest round trip, because a busy host makes the others slower. Each upper bound is what the
+// nearest mistake would take at least: a delay that is applied once too often, no jitter, or a delay that stays.
 func TestImpair(t *testing.T) {
 	lane.Long(t, "hack/nodens")
 	left, right := pair(t)
@@ -244,29 +246,32 @@ func TestImpair(t *testing.T) {
 	for _, test := range []struct {
 		what             string
 		how              Impairment
-		least, most      float64 // of the median round trip, in milliseconds
+		least, below     float64 // of the fastest round trip, in milliseconds
 		fewest, greatest int     // answers
 	}{
-		{"sound", Impairment{}, 0, 5, count, count},
-		{"150 ms each way", Impairment{Delay: 150 * time.Millisecond}, 300, 312, count, count},
-		{"100 ms one way", Impairment{Delay: 100 * time.Millisecond, Direction: Inbound}, 100, 110, count, count},
-		{"jitter", Impairment{Delay: 50 * time.Millisecond, Jitter: 20 * time.Millisecond}, 95, 130, count, count},
+		{"sound", Impairment{}, 0, 50, count, count},
+		{"150 ms each way", Impairment{Delay: 150 * time.Millisecond}, 300, 450, count, count},
+		{"100 ms one way", Impairment{Delay: 100 * time.Millisecond, Direction: Inbound}, 100, 200, count, count},
+		{"jitter", Impairment{Delay: 50 * time.Millisecond, Jitter: 20 * time.Millisecond}, 60, 100, count, count},
 		// 200 packets of which 30 % get lost: more than six standard deviations.
-		{"30 % one way", Impairment{Loss: 30, Direction: Outbound}, 0, 8, 100, 180},
-		{"300 ms and 2 %", Impairment{Delay: 300 * time.Millisecond, Loss: 2}, 600, 615, 165, 200},
+		{"30 % one way", Impairment{Loss: 30, Direction: Outbound}, 0, 50, 100, 180},
+		{"300 ms and 2 %", Impairment{Delay: 300 * time.Millisecond, Loss: 2}, 600, 900, 165, 200},
 		{"all lost", Impairment{Loss: 100, Direction: Inbound}, 0, 0, 0, 0},
-		{"sound again", Impairment{}, 0, 5, count, count},
+		{"sound again", Impairment{}, 0, 50, count, count},
 	} {
 		must(t, left.Link().Impair(Impairment{}))
 		must(t, left.Link().Impair(test.how))
 		trips := pingTimes(t, left, "10.88.77.3", count)
-		median := 0.0
-		if len(trips) > 0 {
-			median = trips[len(trips)/2]
-			t.Logf("%s: %d of %d answers, %.1f / %.1f / %.1f ms", test.what, len(trips), count, trips[0], median, trips[len(trips)-1])
+		if len(trips) < test.fewest || len(trips) > test.greatest {
+			t.Errorf("%s: %d answers; want %d to %d", test.what, len(trips), test.fewest, test.greatest)
 		}
-		if len(trips) < test.fewest || len(trips) > test.greatest || median < test.least || median > test.most {
-			t.Errorf("%s: %d answers, median %.1f ms; want %d to %d, %.0f to %.0f ms", test.what, len(trips), median, test.fewest, test.greatest, test.least, test.most)
+		if len(trips) == 0 {
+			continue
+		}
+		fastest, median, slowest := trips[0], trips[len(trips)/2], trips[len(trips)-1]
+		t.Logf("%s: %d of %d answers, %.1f / %.1f / %.1f ms", test.what, len(trips), count, fastest, median, slowest)
+		if fastest < test.least || fastest >= test.below {
+			t.Errorf("%s: the fastest round trip took %.1f ms; want at least %.0f and less than %.0f ms", test.what, fastest, test.least, test.below)
 		}
 	}
 	if _, err := net.InterfaceByName(relayName("left")); err == nil {
