@@ -2,6 +2,7 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"regexp"
@@ -22,8 +23,9 @@ import (
 const (
 	// shopServer is a whole machine. In emulation its node takes minutes to be Ready.
 	shopServer = "cairn: {upgrade: {source: %s}, health: {settle: 10s, deadline: 30m}}\n"
-	// shortPower is how long the power stays on in a shop where it is cut again and again.
-	shortPower = 20 * time.Second
+	// shortPower is how long the power stays on in a shop where it is cut again and again. It counts from when the boot
+	// selector starts a slot, because the selector alone can take longer than that on a busy host.
+	shortPower = 15 * time.Second
 )
 
 // command runs a command once the machine's SSH server and daemon answer.
@@ -204,8 +206,7 @@ func (s shop) keepUpgrading(ctx context.Context) (upgradeStatus, error) {
 	return st, err
 }
 
-// TestSweepShortPower cuts the power of a machine every 20 s, 30 times from its first start on. Its slot is confirmed and must
-// go on to boot.
+// TestSweepShortPower cuts the power of a machine early in each of its first 30 boots. Its slot is confirmed and must go on to boot.
 func TestSweepShortPower(t *testing.T) {
 	lane.Require(t, "sweep")
 	t.Parallel()
@@ -216,7 +217,7 @@ func TestSweepShortPower(t *testing.T) {
 	}
 	power(t, m)
 	expect(t, m, `slot a \(confirmed\)`)
-	t.Logf("30 power cuts, %v after power-on each, and slot a is confirmed still", shortPower)
+	t.Logf("30 power cuts, each %v after the slot was started, and slot a is confirmed still", shortPower)
 }
 
 // TestSweepShortTrial does the same to a machine with an upgrade on trial, which must end that: the tries run out.
@@ -256,14 +257,12 @@ func shortBoots(t *testing.T, m *VM, n int) string {
 		if err := m.Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+		line, _, err := m.Console().Wait(within(t, bootLimit), starting, 0)
+		if err != nil {
+			t.Fatal(errors.Join(err, m.Kill()))
+		}
 		time.Sleep(shortPower)
-		if err := m.Kill(); err != nil {
-			t.Fatal(err)
-		}
-		line, ok := m.Console().Find(starting)
-		if !ok {
-			t.Fatalf("no slot was started:\n%s", m.Console().Tail(25))
-		}
+		must(t, m.Kill())
 		slots.WriteString(starting.FindStringSubmatch(line.Text)[1])
 	}
 	return slots.String()
