@@ -149,9 +149,25 @@ func (w *world) process(name, what string, cond func(status.Process) bool) statu
 	}
 }
 
+func (w *world) started(name string) status.Process {
+	w.t.Helper()
+	return w.process(name, "started", func(p status.Process) bool { return p.PID != 0 })
+}
+
 func (w *world) ready(name string) status.Process {
 	w.t.Helper()
 	return w.process(name, "ready", func(p status.Process) bool { return p.State == string(Ready) })
+}
+
+// kill sends SIGKILL to a service's main process. It refuses PID 0, which kill(2) takes for the process group of go test.
+func (w *world) kill(p status.Process) {
+	w.t.Helper()
+	if p.PID == 0 {
+		w.t.Fatalf("%s has no process to kill: %+v", p.Name, p)
+	}
+	if err := syscall.Kill(p.PID, syscall.SIGKILL); err != nil {
+		w.t.Fatal(err)
+	}
 }
 
 func TestKilledServiceIsRestarted(t *testing.T) {
@@ -163,9 +179,7 @@ func TestKilledServiceIsRestarted(t *testing.T) {
 	if store.Message != "all well" || store.RSSBytes < 1<<20 {
 		t.Errorf("status %+v; want message and memory", store)
 	}
-	if err := syscall.Kill(store.PID, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	w.kill(store)
 	again := w.process("store", "ready again", func(p status.Process) bool { return p.Restarts == 1 && p.State == string(Ready) })
 	if again.PID == store.PID || again.LastExit != "killed by SIGKILL" {
 		t.Errorf("after the kill: %+v", again)
@@ -183,10 +197,8 @@ func TestKilledServiceIsRestarted(t *testing.T) {
 
 func TestCrashLoopCountsFromItsFirstStart(t *testing.T) {
 	w := run(t, service("control", "mute"))
-	first := w.process("control", "started", func(p status.Process) bool { return p.PID != 0 })
-	if err := syscall.Kill(first.PID, syscall.SIGKILL); err != nil {
-		t.Fatal(err)
-	}
+	first := w.started("control")
+	w.kill(first)
 	if again := w.process("control", "started again", func(p status.Process) bool { return p.Restarts == 1 }); again.SinceS != first.SinceS {
 		t.Errorf("it starts since %s; want %s", again.SinceS, first.SinceS)
 	}
@@ -277,7 +289,7 @@ func TestLeftoversDie(t *testing.T) {
 	for _, mainOnly := range []bool{false, true} {
 		w := run(t, Service{Name: "web", Argv: []string{"sh", "-c", "sleep 300 & echo pid $!; exec sleep 300"}, MainOnly: mainOnly})
 		var pid int
-		p := w.process("web", "talking", func(status.Process) bool {
+		w.process("web", "talking", func(status.Process) bool {
 			log, err := os.ReadFile(filepath.Join(w.dir, "log", "web.log"))
 			if err != nil {
 				return false
@@ -288,9 +300,7 @@ func TestLeftoversDie(t *testing.T) {
 			}
 			return said && err == nil
 		})
-		if err := syscall.Kill(p.PID, syscall.SIGKILL); err != nil {
-			t.Fatal(err)
-		}
+		w.kill(w.started("web"))
 		w.process("web", "restarted", func(p status.Process) bool { return p.Restarts == 1 })
 		gone := func() bool { return syscall.Kill(pid, 0) != nil }
 		for deadline := time.Now().Add(10 * time.Second); !mainOnly && !gone() && time.Now().Before(deadline); {
