@@ -235,8 +235,8 @@ func icmpIn(t *testing.T, n *Node) int {
 	return 0
 }
 
-// TestImpair judges a delay by the fastest round trip, because a busy host makes the others slower. Each upper bound is what the
-// nearest mistake would take at least: a delay that is applied once too often, no jitter, or a delay that stays.
+// TestImpair checks that impairments reach real packets, once and in the right direction. It judges a delay by the fastest round
+// trip and with wide bounds, because a busy host slows packets down. TestDelayAndJitter checks the exact delays.
 func TestImpair(t *testing.T) {
 	lane.Long(t, "hack/nodens")
 	left, right := pair(t)
