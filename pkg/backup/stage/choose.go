@@ -6,6 +6,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
@@ -58,9 +59,15 @@ type Choice struct {
 //
 // All servers share the store and the keys. The configuration, the manifests and the volumes belong to the server that made the
 // backup. A machine gets those if it has that server's name, or if it is new and takes that server's place under another name.
+// An agent's backup is for a machine of that agent's name, unless the request is VolumesOnly.
 func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 	if r.VolumesOnly && r.KeepVolumes {
 		return Choice{}, errors.New("--volumes-only and --keep-volumes contradict each other")
+	}
+	isOtherAgent := !b.Header.Cluster && !strings.EqualFold(b.Header.Node, m.Name)
+	if isOtherAgent && !r.VolumesOnly {
+		return Choice{}, fmt.Errorf("this is the backup of the agent %s, which has its volumes but no cluster, and this machine is %s. "+
+			"To bring a cluster back, use a server's backup. To put those volumes here anyway, add --volumes-only", b.Header.Node, m.Name)
 	}
 	if !b.Header.Cluster || r.VolumesOnly {
 		return chooseVolumesOnly(b.Header, m, r)
