@@ -147,10 +147,11 @@ func TestNativeAgentVolumes(t *testing.T) {
 	showsSales(t, hub)
 
 	t.Log("The volume is bound to the wrong machine.")
-	does(t, hub, "cairnctl volumes move default/sales vol-hub")
+	refuses(t, hub, "cairnctl volumes move default/sales vol-hub", `(?s)vol-till, which is still in the cluster.*nothing was changed`)
+	does(t, hub, "cairnctl volumes move default/sales vol-hub --yes")
 	shows(t, hub, "cairnctl status", "^Unhealthy: the directory of the volume default/sales is missing")
 	shows(t, till, "cairnctl status", "^Unhealthy: this machine has the directory.*`cairnctl volumes move default/sales vol-till`")
-	wellAtOnce(t, hub, "cairnctl volumes move default/sales vol-till")
+	wellAtOnce(t, hub, "cairnctl volumes move default/sales vol-till --yes")
 	showsSales(t, hub)
 
 	t.Log("The agent is lost.")

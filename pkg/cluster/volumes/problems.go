@@ -47,8 +47,7 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 	if here >= 0 && (v.NodeGone || !isShared(v.Path)) {
 		return Problem{
 			fmt.Sprintf("this machine has the directory of the volume %s, which is bound to the node %s", v.ClaimName(), v.Node),
-			fmt.Sprintf("Run `cairnctl volumes move %s %s` on a server; after a new hostname, the cluster does that within three minutes. "+
-				"Only if that node has the volume too, and this is an old copy, run `cairnctl volumes remove %s` here.", v.ClaimName(), l.Node, v.Name),
+			l.adviceForStray(v),
 		}, true
 	}
 	if d, kept := Predecessor(dirs, v.ClaimName()); kept {
@@ -66,6 +65,17 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 		p.Advice = fmt.Sprintf("Let the machine with its disk join. If the disk is lost, run `kubectl delete pvc -n %s %s`.", v.Namespace, v.Claim)
 	}
 	return p, true
+}
+
+// adviceForStray says what to do with this machine's directory of v, which is bound to another node.
+func (l List) adviceForStray(v Volume) string {
+	move := fmt.Sprintf("`cairnctl volumes move %s %s` on a server", v.ClaimName(), l.Node)
+	if v.NodeGone {
+		return fmt.Sprintf("Run %s; after a new hostname, the cluster does that within three minutes.", move)
+	}
+	return fmt.Sprintf("If %s has the directory too, compare the files first: one copy is old. To use the files here, run %s. "+
+		"To delete them, run `cairnctl volumes remove %s` here. After a new hostname, the cluster moves the volume within three minutes.",
+		v.Node, move, v.Name)
 }
 
 // missing returns the problem of a volume of this machine that lacks its directory.

@@ -216,6 +216,7 @@ func TestProblems(t *testing.T) {
 		{"in the trash", Volume{Name: "pvc-5", Claim: "deleted", Node: "till", Path: "pvc-5_shop_deleted"}, "", `volumes restore [0-9a-f]{8}`},
 		{"under another name", Volume{Name: "pvc-9", Claim: "orphan", Node: "till", Path: "pvc-9_shop_orphan"}, "", `volumes restore pvc-4`},
 		{"disk moved", Volume{Name: "pvc-2", Claim: "moved", Node: "hub", Path: "pvc-2_shop_moved", NodeGone: true}, "", `volumes move shop/moved till`},
+		{"a second copy", Volume{Name: "pvc-2", Claim: "moved", Node: "hub", Path: "pvc-2_shop_moved"}, "", `: If hub has the directory too, compare.*move shop/moved till.*remove pvc-2`},
 		{"a path that a node made up", Volume{Name: "etc", Claim: "a", Node: "hub", Path: "/etc"}, "", `^$`},
 		{"node gone", Volume{Name: "pvc-9", Claim: "a", Node: "hub", Path: "pvc-9_shop_a", NodeGone: true}, "", `node hub, which does not exist.*create-empty shop/a`},
 		{"node gone, made up", Volume{Name: "etc", Claim: "a", Node: "hub", Path: "/etc", NodeGone: true}, "", `kubectl delete pvc -n shop a`},

@@ -48,7 +48,8 @@ that server. The command never deletes files.`
 
 const moveVolumeLong = `Bind the volume of a claim to another node, and restart its pods there. Run it on a server.
 
-It copies no files: use it after the disk has moved. If NODE lacks the directory, the pods wait, and its status says so.`
+It copies no files: use it after the disk has moved. If NODE lacks the directory, the pods wait, and its status says so.
+If the volume's present node is still in the cluster, the command asks first.`
 
 // lookLimit bounds the status's look at the volumes: a file server may hang.
 const lookLimit = 3 * time.Second
@@ -149,12 +150,35 @@ func createEmptyCommand(n node) *cobra.Command {
 }
 
 func moveVolumeCommand(n node) *cobra.Command {
-	return &cobra.Command{
+	var yes bool
+	cmd := &cobra.Command{
 		Use: "move NAMESPACE/CLAIM NODE", Short: "Bind a volume to the node that has its disk now", Long: moveVolumeLong,
 		Example: "  cairnctl volumes move shop/sales till-08",
 		Args:    usage(cobra.ExactArgs(2)),
-		RunE:    func(cmd *cobra.Command, args []string) error { return n.moveVolume(cmd, args[0], args[1]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := n.confirmMove(cmd, yes, args[0], args[1]); err != nil {
+				return err
+			}
+			return n.moveVolume(cmd, args[0], args[1])
+		},
 	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask")
+	return cmd
+}
+
+// confirmMove asks before a volume leaves a node that still exists, because that node may have the newer files.
+func (n node) confirmMove(cmd *cobra.Command, yes bool, claimName, to string) error {
+	l, err := n.volumeList()
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == claimName && v.Node != to })
+	if i < 0 || l.Volumes[i].NodeGone {
+		return nil
+	}
+	cmd.PrintErrf("%s is on %s, which is still in the cluster. No files are copied: its pods will see only what %s has, which may be older.\n",
+		claimName, l.Volumes[i].Node, to)
+	return confirm(cmd, yes, "move")
 }
 
 func (n node) askVolumes(cmd *cobra.Command, r volumes.Request) (err error) {

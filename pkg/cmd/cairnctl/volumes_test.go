@@ -58,3 +58,20 @@ func TestRemoveDeletedVolume(t *testing.T) {
 		}
 	}
 }
+
+func TestMoveAsksWhileTheNodeExists(t *testing.T) {
+	root := t.TempDir()
+	list := filepath.Join(root, volumes.ListPath)
+	l := volumes.List{Node: "hub", Volumes: []volumes.Volume{
+		{Namespace: "shop", Claim: "sales", Node: "till"}, {Namespace: "shop", Claim: "lost", Node: "old", NodeGone: true},
+	}}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(list), 0o755), l.Save(list)); err != nil {
+		t.Fatal(err)
+	}
+	for args, wantStop := range map[string]bool{"shop/sales hub": true, "shop/sales hub --yes": false, "shop/sales till": false, "shop/lost hub": false} {
+		_, stderr, _ := cairnctl(t, paths{root: root}, strings.Fields("volumes move "+args)...)
+		if stopped := strings.Contains(stderr, errNotConfirmed.Error()); stopped != wantStop {
+			t.Errorf("volumes move %s: %q; want it to stop at the question: %v", args, stderr, wantStop)
+		}
+	}
+}
