@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config"
@@ -104,8 +106,31 @@ func seedBackupFiles(backup, key string) (map[string][]byte, error) {
 		}
 		files[filepath.Base(name)] = data
 	}
+	if err := checkSeedBackup(files[filepath.Base(partition.SeedBackup)], files[filepath.Base(partition.SeedBackupKey)]); err != nil {
+		return nil, fmt.Errorf("a machine could not restore %s with %s: %w", backup, key, err)
+	}
 	return files, nil
 }
+
+// checkSeedBackup returns an error unless key opens file without a person's help, and file is a server's backup.
+func checkSeedBackup(file, key []byte) error {
+	ids, err := backup.ParseIdentities(key, func() (string, error) {
+		return "", errors.New("the key has a passphrase, and nobody can type it at the first boot; give a copy without one")
+	})
+	if err != nil {
+		return err
+	}
+	b, err := backup.Open(bytes.NewReader(file), ids)
+	if err != nil {
+		return err
+	}
+	if !b.Header.Cluster {
+		return errAgentBackupInSeed
+	}
+	return nil
+}
+
+var errAgentBackupInSeed = errors.New("this is an agent's backup; let the machine join without it, then use `cairnctl restore`")
 
 func backupTooLarge(backup string, cause error) error {
 	return fmt.Errorf("%s does not fit into the image: %w; start the machine without it, copy it there, and run `cairnctl restore`", backup, cause)
@@ -198,8 +223,18 @@ func unpacked(cmd *cobra.Command, path string) (string, error) {
 	raw := strings.TrimSuffix(path, ".zst")
 	if err = source.Unpack(cmd.Context(), raw, printProgress(cmd)); errors.Is(err, fs.ErrExist) {
 		err = fmt.Errorf("%s is there already; name that file to change it, or remove it", raw)
+		if isOlder(raw, path) {
+			err = fmt.Errorf("%s is there already, and is older than %s, so it may hold an earlier release; remove it", raw, path)
+		}
 	}
 	return raw, err
+}
+
+// isOlder reports whether the file a was last changed before the file b.
+func isOlder(a, b string) bool {
+	first, errA := os.Stat(a)
+	second, errB := os.Stat(b)
+	return errA == nil && errB == nil && first.ModTime().Before(second.ModTime())
 }
 
 const flashLong = `Write a disk image to a card, USB drive or disk, and read it back. The command says what it will erase, and asks.

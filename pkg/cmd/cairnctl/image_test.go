@@ -1,18 +1,28 @@
 package main
 
 import (
+	"bytes"
+	"context"
+	"crypto/rand"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"filippo.io/age"
 	"github.com/diskfs/go-diskfs/backend/file"
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
 	"github.com/diskfs/go-diskfs/partition/gpt"
+	"github.com/klauspost/compress/zstd"
 
+	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/pki"
 )
 
 // emptyImage returns a disk image with Cairn's partitions, of which only CAIRN_SYS has a file system.
@@ -51,7 +61,12 @@ func TestConfigureBackup(t *testing.T) {
 		}
 		return path
 	}
-	backup, key := sized("backup", 6), sized("key", 3)
+	backup, key := newBackup(t, true)
+	agentBackup, agentKey := newBackup(t, false)
+	large, largeKey := newBackup(t, true)
+	if err := os.Truncate(large, 127<<20); err != nil {
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		args      []string
 		code      int
@@ -63,7 +78,10 @@ func TestConfigureBackup(t *testing.T) {
 		{[]string{"--backup", backup, "--backup-key", key + ".lost"}, exitFailed, "no such file", false},
 		{[]string{"--backup", backup, "--backup-key", sized("empty", 0)}, exitFailed, "is empty", false},
 		{[]string{"--backup", sized("huge", 1<<30), "--backup-key", key}, exitFailed, "cairnctl restore", false},
-		{[]string{"--backup", sized("large", 127<<20), "--backup-key", key}, exitFailed, "cairnctl restore", false},
+		{[]string{"--backup", large, "--backup-key", largeKey}, exitFailed, "does not fit", false},
+		{[]string{"--backup", backup, "--backup-key", agentKey}, exitFailed, "does not decrypt", false},
+		{[]string{"--backup", sized("other", 100), "--backup-key", key}, exitFailed, "not a backup", false},
+		{[]string{"--backup", agentBackup, "--backup-key", agentKey}, exitFailed, "an agent's backup", false},
 		{[]string{"--backup", backup, "--backup-key", key}, exitOK, "holds a backup", true},
 		{[]string{"--grow", "4G"}, exitOK, "holds a backup", true},
 	} {
@@ -72,9 +90,72 @@ func TestConfigureBackup(t *testing.T) {
 			t.Errorf("%q: exit code %d, %q; want %d, %q, and a backup in the image: %v", c.args, code, stderr, c.code, c.says, c.hasBackup)
 		}
 	}
-	for name, want := range map[string]string{partition.SeedBackup: "backup", partition.SeedBackupKey: "key"} {
-		if got, err := imagefile.ReadFile(image, partition.System, name); err != nil || string(got) != want {
-			t.Errorf("%s = %q, %v; want %q", name, got, err, want)
+	for name, from := range map[string]string{partition.SeedBackup: backup, partition.SeedBackupKey: key} {
+		want, _ := os.ReadFile(from)
+		if got, err := imagefile.ReadFile(image, partition.System, name); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s differs from %s: %v", name, from, err)
+		}
+	}
+}
+
+// newBackup writes the backup of a server or an agent, and returns its path and that of its key. Only its beginning is real.
+func newBackup(t *testing.T, ofServer bool) (path, keyPath string) {
+	t.Helper()
+	dir := t.TempDir()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s := backup.Source{Dir: dir, Config: []byte("hostname: till\n"), Header: backup.Header{Node: "till", Cluster: ofServer}}
+	if ofServer {
+		_, err := pki.EnsureCAs(pki.Options{Dir: filepath.Join(dir, "server/tls")})
+		check(err)
+		check(pki.EnsureEncryption(filepath.Join(dir, "server/encryption.yaml"), time.Unix(1, 0)))
+		s.Keys, err = backup.LoadClusterKeys(dir)
+		check(err)
+		s.Membership, err = (&membership.Membership{Role: membership.Server, Node: "till", Founded: true, Settings: membership.DefaultSettings()}).Encode()
+		check(err)
+		s.Header.StoreBytes = 1 << 20
+		s.Store = func(_ context.Context, w io.Writer) error {
+			_, err := io.CopyN(w, rand.Reader, s.Header.StoreBytes)
+			return err
+		}
+	}
+	key, err := age.GenerateX25519Identity()
+	check(err)
+	var file bytes.Buffer
+	_, err = backup.Write(t.Context(), &file, backup.Keys{Recipients: []string{key.Recipient().String()}}, s)
+	check(err)
+	path, keyPath = filepath.Join(dir, "backup.age"), filepath.Join(dir, "key.txt")
+	check(os.WriteFile(path, file.Bytes(), 0o600))
+	check(os.WriteFile(keyPath, []byte(key.String()), 0o600))
+	return path, keyPath
+}
+
+func TestConfigureBesideAnUnpackedImage(t *testing.T) {
+	image := emptyImage(t)
+	packed, err := os.Create(image + ".zst")
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw, err := os.Open(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer raw.Close()
+	w, _ := zstd.NewWriter(packed, zstd.WithEncoderLevel(zstd.SpeedFastest)) // the option is valid
+	_, err = io.Copy(w, raw)
+	if err := errors.Join(err, w.Close(), packed.Close()); err != nil {
+		t.Fatal(err)
+	}
+	for age, want := range map[time.Duration]string{time.Hour: "may hold an earlier release", -time.Hour: "name that file"} {
+		if err := os.Chtimes(image, time.Time{}, time.Now().Add(-age)); err != nil {
+			t.Fatal(err)
+		}
+		if _, stderr, code := cairnctl(t, paths{}, "image", "configure", packed.Name(), "--grow", "4G"); code != exitFailed || !strings.Contains(stderr, want) {
+			t.Errorf("disk.img is %v old: exit code %d, %q; want %q", age, code, stderr, want)
 		}
 	}
 }

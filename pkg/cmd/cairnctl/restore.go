@@ -193,7 +193,7 @@ func (r *restorer) machine(ctx context.Context) (m stage.Machine, err error) {
 // prepare decides what to restore, and checks all that can be checked without reading the whole backup.
 func (r *restorer) prepare(ctx context.Context, b *backup.Reader, m stage.Machine) (s stage.Stager, err error) {
 	if r.fromSeed && !b.Header.Cluster {
-		return s, errors.New("this is an agent's backup; let the machine join without it, then use `cairnctl restore`")
+		return s, errAgentBackupInSeed
 	}
 	if r.Join, err = joinHost(r.Join); err != nil {
 		return s, err
