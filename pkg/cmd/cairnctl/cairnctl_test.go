@@ -242,6 +242,13 @@ func TestOnAWorkstation(t *testing.T) {
 	}
 }
 
+func TestUpgradeWhileDaemonRestarts(t *testing.T) {
+	p, _ := world(t)
+	if _, errs, code := cairnctl(t, p, "upgrade"); code != exitUnreachable || !strings.Contains(errs, "is restarting, try again") {
+		t.Errorf("exit code %d, %q", code, errs)
+	}
+}
+
 func TestUsage(t *testing.T) {
 	p := paths{}
 	for _, args := range [][]string{{"explode"}, {"status", "x"}, {"status", "--evil"}, {"status", "-o", "xml"}, {"logs"}, {"restart"}, {"config", "check"}, {"logs", "x", "-n", "many"}} {

@@ -47,7 +47,8 @@ func explain(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w (are you root?)", err)
 	case down(err):
-		return fmt.Errorf("%w: neither cairnd nor init answers; run cairnctl on the node itself, or give --node NAME: %w", errUnreachable, err)
+		return fmt.Errorf("%w: if cairnd or the machine is restarting, try again; "+
+			"on a workstation, run cairnctl on the node itself, or give --node NAME: %w", errUnreachable, err)
 	case timedOut(err):
 		return fmt.Errorf("no answer in time: see 'cairnctl status', and check with 'top' whether the machine is overloaded (%w)", err)
 	}

@@ -35,7 +35,7 @@ Exit codes:
   0  success
   1  the command failed, a checked file has problems, or a status shows that something is wrong
   2  wrong usage
-  3  no Cairn node here: neither cairnd nor init answers; with --node: the machine is not reachable, or the connection was lost`
+  3  no Cairn node answers here; with --node: the machine is not reachable, or the connection was lost`
 
 // paths are where a node's sockets, logs, store and files are.
 type paths struct{ daemon, init, logs, control, agent, store, storeProgram, storeDir, resolvConf, root string }
@@ -47,7 +47,7 @@ type section struct {
 }
 
 // errUnreachable says that no node answers here.
-var errUnreachable = errors.New("no Cairn node here")
+var errUnreachable = errors.New("no Cairn node answers here")
 
 // errShown fails a command whose output already says what is wrong.
 var errShown = errors.New("see the output")
