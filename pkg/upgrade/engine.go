@@ -27,7 +27,7 @@ var (
 	// ErrNotPrepared says that the inactive slot does not hold the wanted version: Run writes it.
 	ErrNotPrepared = errors.New("the inactive slot is not prepared")
 	// ErrNoDirectory says that the machine has no release directory to upgrade from.
-	ErrNoDirectory = errors.New("no release directory is configured: set cairn.upgrade.source, or name one with --source")
+	ErrNoDirectory = errors.New("no release directory is configured: set cairn.upgrade.source, or name one with --source or in an Upgrade's spec.source")
 )
 
 // Running is what the machine runs now.
