@@ -2,8 +2,11 @@ package runner
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -197,15 +200,34 @@ func startStranger(t *testing.T) {
 	}()
 }
 
+// blockMDNS drops mDNS between native machines until the test ends. The table has the flag owner of nft(8), and its owner reads from
+// this process. So the kernel removes it also if the test is killed, and later runs find their servers by name.
+func blockMDNS(t *testing.T) {
+	t.Helper()
+	owner := exec.Command("nft", "--interactive")
+	owner.Env = append(os.Environ(), "HOME="+t.TempDir()) // for its history file
+	commands, err := owner.StdinPipe()
+	must(t, err)
+	must(t, owner.Start())
+	t.Cleanup(func() { must(t, errors.Join(commands.Close(), owner.Wait())) })
+	_, err = fmt.Fprintln(commands, "add table bridge cairn-no-mdns { flags owner; }; "+
+		"add chain bridge cairn-no-mdns f { type filter hook forward priority 0; }; "+
+		`add rule bridge cairn-no-mdns f iifname "cairn*" udp dport 5353 drop`)
+	must(t, err)
+	must(t, poll(within(t, time.Minute), "mDNS is blocked", func(context.Context) (bool, error) {
+		err := hostShell("nft list table bridge cairn-no-mdns")
+		return err == nil, err
+	}))
+}
+
 func (s *movedShop) testWithoutMulticast(t *testing.T) {
-	must(t, hostShell("nft 'add table bridge cairn-no-mdns; add chain bridge cairn-no-mdns f { type filter hook forward priority 0; }; "+
-		"add rule bridge cairn-no-mdns f udp dport 5353 drop'"))
-	t.Cleanup(func() { must(t, hostShell("nft delete table bridge cairn-no-mdns")) })
+	blockMDNS(t)
 	s.killAll()
 	s.router.serve(4, s.all...)
 	s.startAll()
+	// The addresses of the network before may be listed too: Kubernetes keeps an API server's endpoint until its lease ends.
 	for _, name := range []string{"two", "till"} {
-		shows(t, s.machine(name), "cairnctl status", `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at 10\.88\.3\.11.*cluster reconnect`)
+		shows(t, s.machine(name), "cairnctl status", `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at .*10\.88\.3\.11.*cluster reconnect`)
 	}
 	for _, name := range []string{"two", "three", "till"} {
 		does(t, s.machine(name), "cairnctl cluster reconnect 10.88.4.11")
