@@ -225,9 +225,9 @@ func (s *movedShop) testWithoutMulticast(t *testing.T) {
 	s.killAll()
 	s.router.serve(4, s.all...)
 	s.startAll()
-	// The addresses of the network before may be listed too: Kubernetes keeps an API server's endpoint until its lease ends.
+	// The addresses of the earlier networks may be listed too: Kubernetes keeps an API server's endpoint until its lease ends.
 	for _, name := range []string{"two", "till"} {
-		shows(t, s.machine(name), "cairnctl status", `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at .*10\.88\.3\.11.*cluster reconnect`)
+		shows(t, s.machine(name), "cairnctl status", `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at (10\.88\.[12]\.\d+, )*10\.88\.3\.11.*cluster reconnect`)
 	}
 	for _, name := range []string{"two", "three", "till"} {
 		does(t, s.machine(name), "cairnctl cluster reconnect 10.88.4.11")

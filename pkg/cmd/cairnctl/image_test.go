@@ -78,7 +78,7 @@ func TestConfigureBackup(t *testing.T) {
 		{[]string{"--backup", backup, "--backup-key", key + ".lost"}, exitFailed, "no such file", false},
 		{[]string{"--backup", backup, "--backup-key", sized("empty", 0)}, exitFailed, "is empty", false},
 		{[]string{"--backup", sized("huge", 1<<30), "--backup-key", key}, exitFailed, "cairnctl restore", false},
-		{[]string{"--backup", large, "--backup-key", largeKey}, exitFailed, "does not fit", false},
+		{[]string{"--backup", large, "--backup-key", largeKey}, exitFailed, "copy it there, and run `cairnctl restore`", false},
 		{[]string{"--backup", backup, "--backup-key", agentKey}, exitFailed, "does not decrypt", false},
 		{[]string{"--backup", sized("other", 100), "--backup-key", key}, exitFailed, "not a backup", false},
 		{[]string{"--backup", agentBackup, "--backup-key", agentKey}, exitFailed, "an agent's backup", false},
@@ -150,12 +150,12 @@ func TestConfigureBesideAnUnpackedImage(t *testing.T) {
 	if err := errors.Join(err, w.Close(), packed.Close()); err != nil {
 		t.Fatal(err)
 	}
-	for age, want := range map[time.Duration]string{time.Hour: "may hold an earlier release", -time.Hour: "name that file"} {
-		if err := os.Chtimes(image, time.Time{}, time.Now().Add(-age)); err != nil {
+	for old, want := range map[time.Duration]string{time.Hour: "may hold an earlier release", -time.Hour: "name that file"} {
+		if err := os.Chtimes(image, time.Time{}, time.Now().Add(-old)); err != nil {
 			t.Fatal(err)
 		}
 		if _, stderr, code := cairnctl(t, paths{}, "image", "configure", packed.Name(), "--grow", "4G"); code != exitFailed || !strings.Contains(stderr, want) {
-			t.Errorf("disk.img is %v old: exit code %d, %q; want %q", age, code, stderr, want)
+			t.Errorf("disk.img is %v old: exit code %d, %q; want %q", old, code, stderr, want)
 		}
 	}
 }
