@@ -1,6 +1,7 @@
 package nodens
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -125,6 +126,32 @@ func TestCutAndRestore(t *testing.T) {
 	if err := right.Link().Cut(); err == nil || !strings.Contains(err.Error(), "has ended") {
 		t.Errorf("Cut of an ended node = %v", err)
 	}
+}
+
+// TestBridgeOutlivesANode ends the node from whose cable the kernel would take the bridge's hardware address.
+func TestBridgeOutlivesANode(t *testing.T) {
+	dying, staying := pair(t)
+	cableAddress := func(n *Node) net.HardwareAddr {
+		link, err := net.InterfaceByName(n.link)
+		must(t, err)
+		return link.HardwareAddr
+	}
+	if bytes.Compare(cableAddress(staying), cableAddress(dying)) < 0 {
+		dying, staying = staying, dying
+	}
+	l, err := net.Listen("tcp", "10.88.77.1:0")
+	must(t, err)
+	defer l.Close()
+	go func() {
+		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+			io.WriteString(c, "I am the build machine\n")
+			c.Close()
+		}
+	}()
+	toMachine := reach{"node to machine", from(t, staying, l.Addr().String()), true}
+	check(t, "at first", toMachine)
+	must(t, dying.Kill())
+	check(t, "after the other node's end", toMachine)
 }
 
 func TestBlock(t *testing.T) {

@@ -1,6 +1,7 @@
 package nodens
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -29,11 +30,11 @@ func bridgeAddress(p netip.Prefix) netip.Prefix {
 	return netip.PrefixFrom(p.Masked().Addr().Next(), p.Bits())
 }
 
-// hardwareAddress is eth0's: a machine that is switched off and on again has
-// the card that it had. The second digit says "locally administered".
-func hardwareAddress(node string) net.HardwareAddr {
+// hardwareAddress is that of a bridge or of a node's eth0: a machine that is switched
+// off and on again has the card that it had. The second digit says "locally administered".
+func hardwareAddress(name string) net.HardwareAddr {
 	h := fnv.New32a()
-	h.Write([]byte(node))
+	h.Write([]byte(name))
 	return h.Sum([]byte{0x02, 0xca})
 }
 
@@ -105,6 +106,13 @@ func ensureBridge(name string, addresses []netip.Prefix) (netlink.Link, error) {
 	}
 	if link.Type() != "bridge" {
 		return nil, fmt.Errorf("is a %s", link.Type())
+	}
+	// Without a hardware address of its own a bridge takes its lowest port's. That changes when a node comes or goes,
+	// and the others then cannot reach the build machine until their ARP entries expire.
+	if own := hardwareAddress(name); !bytes.Equal(link.Attrs().HardwareAddr, own) {
+		if err := netlink.LinkSetHardwareAddr(link, own); err != nil {
+			return nil, fmt.Errorf("hardware address %s: %w", own, err)
+		}
 	}
 	for _, address := range addresses {
 		addr, err := netlink.ParseAddr(address.String())
