@@ -219,10 +219,7 @@ func onDisk(m mount.Mount) trial.Open {
 			return err
 		}
 		err := trial.At(m.Target)(use)
-		if umountErr := unix.Unmount(m.Target, 0); umountErr != nil {
-			err = errors.Join(err, fmt.Errorf("unmount %s: %w", m.Target, umountErr))
-		}
-		return err
+		return errors.Join(err, mount.Unmount(m.Target))
 	}
 }
 

@@ -215,7 +215,7 @@ func readCD(drive string) (data []byte, err error) {
 	if err := (mount.Mount{Source: drive, Target: dir, Type: "iso9660", Flags: unix.MS_RDONLY | noSuid | noDev | noExec}).Apply("/"); err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, unix.Unmount(dir, 0)) }()
+	defer func() { err = errors.Join(err, mount.Unmount(dir)) }()
 	for _, name := range []string{"user-data", "config", "openstack/latest/user_data"} {
 		if s, err := config.ReadSource(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
 			return s.Data, err

@@ -24,6 +24,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
+	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
@@ -167,8 +168,8 @@ func (m *machine) beginEncryption(ctx context.Context, seed config.Cairn) (err e
 func (d *dataPartition) format(ctx context.Context, state encryption.State, seed config.Cairn) error {
 	v := d.volume()
 	if !d.unlocked.Unformatted {
-		if err := unix.Unmount("/var", 0); err != nil {
-			return fmt.Errorf("unmount /var: %w", err)
+		if err := mount.Unmount("/var"); err != nil {
+			return err
 		}
 	}
 	if err := writeFirstBoot(v, seed); err != nil {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -94,9 +93,7 @@ func keysOnDrive(device string) (keys []string, err error) {
 			continue
 		}
 		keys, err = encryption.RecoveryKeysIn(dir)
-		if unmountErr := unix.Unmount(dir, 0); unmountErr != nil {
-			err = errors.Join(err, fmt.Errorf("unmount: %w", unmountErr))
-		}
+		err = errors.Join(err, mount.Unmount(dir))
 		break
 	}
 	return keys, err

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/mount"
 )
 
 // statfsFlags pairs the mount flags that statfs(2) reports with those that
@@ -38,10 +40,5 @@ func remount(dir string) (restore func() error, err error) {
 	if err := unix.Mount("", dir, "", flags, ""); err != nil {
 		return nil, fmt.Errorf("make %s writable: %w", dir, err)
 	}
-	return func() error {
-		if err := unix.Mount("", dir, "", flags|unix.MS_RDONLY, ""); err != nil {
-			return fmt.Errorf("make %s read-only: %w", dir, err)
-		}
-		return nil
-	}, nil
+	return func() error { return mount.ReadOnly(dir, flags) }, nil
 }

@@ -90,6 +90,6 @@ func MeasureSlot(disk string, s slot.Slot) (_ measured.Release, err error) {
 	if err := m.Apply("/"); err != nil {
 		return measured.Release{}, fmt.Errorf("measure slot %s: %w", s, err)
 	}
-	defer func() { err = errors.Join(err, unix.Unmount(dir, 0)) }()
+	defer func() { err = errors.Join(err, mount.Unmount(dir)) }()
 	return measured.MeasureRelease(os.DirFS(dir))
 }

@@ -331,5 +331,5 @@ func withMounted(device, kind string, flags uintptr, use func(dir string) error)
 	if err := m.Apply("/"); err != nil {
 		return err
 	}
-	return errors.Join(use(m.Target), unix.Unmount(m.Target, 0))
+	return errors.Join(use(m.Target), mount.Unmount(m.Target))
 }
