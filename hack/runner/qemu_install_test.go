@@ -156,7 +156,8 @@ func newCutter(t *testing.T, target string) cutter {
 	must(t, disk.Copy(target, c.base))
 	args, err := sweep.Arguments(target, c.log)
 	must(t, err)
-	c.drive = append(args[:2], "-device", "virtio-blk-pci,drive=recorded,write-cache=on")
+	// QEMU merges requests up to IOV_MAX buffers. blklogwrites adds two, and the guest would get an I/O error.
+	c.drive = append(args[:2], "-device", "virtio-blk-pci,drive=recorded,write-cache=on,request-merging=off")
 	return c
 }
 
