@@ -82,7 +82,11 @@ func testRemount(t *testing.T) {
 			t.Error("read-only with a file open for writing")
 		}
 		// A child that was forked during the write holds the file for a moment.
-		time.AfterFunc(time.Second, func() { _ = f.Close() })
+		time.AfterFunc(time.Second, func() {
+			if err := f.Close(); err != nil {
+				t.Error(err)
+			}
+		})
 		if err := restore(); err != nil {
 			t.Error(err)
 		}
