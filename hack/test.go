@@ -28,7 +28,7 @@ func testCommand() *cobra.Command {
 			"  native  machines in namespaces of this one; needs root\n" +
 			"  vm      the real image in QEMU; minutes, tens of minutes without KVM\n" +
 			"  all     these three with all of their tests: hours\n" +
-			"  chaos   the store of three nodes under faults, judged by porcupine; needs root, half an hour.\n" +
+			"  chaos   the store of three nodes under faults, judged by porcupine; needs root, 40 to 60 minutes.\n" +
 			"          CAIRN_CHAOS_SEED=N and CAIRN_CHAOS_RUNS=N repeat a run; the unit lane runs it briefly\n" +
 			"  sweep   power cuts at every moment of an upgrade, judged by the boot selector's rules, and more than a\n" +
 			"          hundred of them booted in QEMU; CAIRN_RECORDING=DIR keeps what was recorded, and uses it again.\n" +
