@@ -310,7 +310,7 @@ func (pc stolenPC) testRecovery(t *testing.T) {
 	pc.sees(t, `unlocked by the recovery key`, booted)
 	pc.hasSale(t)
 
-	does(t, pc, "cairnctl reset --keep-config --yes || true")
+	command(t, pc.VM, "cairnctl reset --keep-config --yes")
 	pc.sees(t, byTPM, `factory reset: done`, `node vm-1, slot a`)
 	pc.shell = &Shell{addr: pc.shell.addr, signer: pc.shell.signer}
 	shows(t, pc, "cat /var/sales; cairnctl recovery-key", `No such file.*\n`+pc.recoveryKey+`$`)
@@ -425,7 +425,7 @@ func TestVMCannotEncrypt(t *testing.T) {
 	boot(tangKeys(server, false))
 	refuses(`its data partition is in use`)
 	m.hasSale(t)
-	does(t, m, "cairnctl reset --yes || true")
+	does(t, m, "cairnctl reset --yes")
 	m.shell = &Shell{addr: m.shell.addr, signer: m.shell.signer}
 	m.encrypts(t, `unlocked by Tang`)
 }
