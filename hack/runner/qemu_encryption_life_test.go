@@ -58,7 +58,7 @@ func TestVMEncryptedUpgrades(t *testing.T) {
 	shows(t, m, "ls /run/cairn/sys/EFI/SPARE; grep -c '"+variant.OtherGRUBSays+"' /run/cairn/sys/EFI/BOOT/grubx64.efi", `(?is)grubx64.efi.*\n1$`)
 
 	t.Log("new kernel arguments")
-	does(t, m, "(cairnctl config apply - --reboot || true)", "cairn: {kernel_args: [nosmt], serial_console: 'ttyS0,57600'}")
+	does(t, m, "cairnctl config apply - --reboot", "cairn: {kernel_args: [nosmt], serial_console: 'ttyS0,57600'}")
 	m.sees(t, variant.OtherGRUBSays, byTPM, `the kernel arguments have changed`, byTPM, booted)
 	shows(t, m, "cat /proc/cmdline", `console=ttyS0,57600 cairn.sealed nosmt$`)
 
