@@ -13,9 +13,11 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/build/target"
@@ -91,7 +93,7 @@ type Machine struct {
 	err     error // of QEMU's end; read after done is closed
 }
 
-// Start starts a machine. It ends when ctx does, or by Kill, Quit or the guest.
+// Start starts a machine. It ends when ctx or this process does, or by Kill, Quit or the guest.
 // The error of a QEMU that ends at once comes from Wait.
 func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 	qemu, err := install(ctx)
@@ -135,16 +137,29 @@ func Start(ctx context.Context, c Config) (_ *Machine, err error) {
 	}
 	m.PowerOn = time.Now()
 	m.console.start = m.PowerOn
-	if err := m.cmd.Start(); err != nil {
+	started := make(chan error)
+	go m.run(started)
+	if err := <-started; err != nil {
 		m.tpm.stop()
 		return nil, fmt.Errorf("start machine: %w", err)
 	}
-	go m.wait()
 	return m, nil
 }
 
-func (m *Machine) wait() {
-	err := m.cmd.Wait()
+// run starts QEMU, reports the result, and waits for QEMU's end.
+//
+// The kernel kills QEMU when the thread that started it ends (PR_SET_PDEATHSIG in prctl(2)). So run keeps that thread to itself: Go
+// ends a thread when another goroutine locks it and returns, as those do that enter a network namespace.
+func (m *Machine) run(started chan<- error) {
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	m.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	err := m.cmd.Start()
+	started <- err
+	if err != nil {
+		return
+	}
+	err = m.cmd.Wait()
 	m.tpm.stop()
 	if text := strings.TrimSpace(m.stderr.String()); err != nil && text != "" {
 		err = fmt.Errorf("%w: %s", err, text)

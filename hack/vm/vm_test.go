@@ -3,13 +3,18 @@ package vm
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/hack/lane"
 )
@@ -122,6 +127,67 @@ func TestStartReportsQEMU(t *testing.T) {
 	if err := m.Wait(t.Context()); err == nil || !strings.Contains(err.Error(), "missing") {
 		t.Errorf("machine without its disk: %v; want QEMU's message", err)
 	}
+}
+
+// TestMachineEndsWithProcess ends a test's process without any cleanup, as the timeout of go test does.
+func TestMachineEndsWithProcess(t *testing.T) {
+	lane.Require(t, "vm")
+	const diskVariable = "CAIRN_ABANDONED_DISK"
+	if disk := os.Getenv(diskVariable); disk != "" {
+		runUntilKilled(t, disk)
+		return
+	}
+	disk := filepath.Join(t.TempDir(), "disk")
+	if err := os.WriteFile(disk, bootDisk(say("hello")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	owner := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
+	owner.Env = append(os.Environ(), diskVariable+"="+disk, "TMPDIR="+filepath.Dir(disk))
+	out, err := owner.StdoutPipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := owner.Start(); err != nil {
+		t.Fatal(err)
+	}
+	var pid int
+	if _, err := fmt.Fscan(out, &pid); err != nil {
+		rest, _ := io.ReadAll(out)
+		t.Fatalf("read QEMU's process ID: %v\n%s", err, rest)
+	}
+	qemu, err := unix.PidfdOpen(pid, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(qemu)
+	defer unix.PidfdSendSignal(qemu, unix.SIGKILL, nil, 0)
+	if err := owner.Process.Kill(); err != nil {
+		t.Fatal(err)
+	}
+	_ = owner.Wait() // it reports the signal
+
+	ended, err := 0, error(unix.EINTR)
+	for errors.Is(err, unix.EINTR) {
+		ended, err = unix.Poll([]unix.PollFd{{Fd: int32(qemu), Events: unix.POLLIN}}, int(time.Minute.Milliseconds()))
+	}
+	if err != nil || ended == 0 {
+		t.Errorf("QEMU outlives the process that started it (poll: %v)", err)
+	}
+}
+
+// runUntilKilled boots a disk that says hello, prints QEMU's process ID, and waits.
+func runUntilKilled(t *testing.T, disk string) {
+	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer cancel()
+	m, err := Start(ctx, Config{Disk: disk, MemoryMiB: 64})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := m.WaitConsole(ctx, regexp.MustCompile(`hello`)); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Println(m.cmd.Process.Pid)
+	t.Error(m.Wait(ctx))
 }
 
 // TestTrialGuest shows that the trial for KVM can pass: translation runs it.
