@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -131,6 +132,7 @@ func (c cutter) eachCut(t *testing.T, m *watched, n int, check func(*testing.T))
 	defer done()
 	system, _ := partition.Find(partition.Table(true), partition.System)
 	data, _ := partition.Find(partition.Table(true), partition.Data)
+	t.Run("no file has a free cluster", func(t *testing.T) { c.wantNoFreeClusterInUse(t, rec, system.Start, system.Size) })
 	var moments []int
 	for i, e := range rec.Entries {
 		at := e.Sector * sweep.SectorSize
@@ -167,6 +169,51 @@ func (c cutter) eachCut(t *testing.T, m *watched, n int, check func(*testing.T))
 			m.start(t)
 			check(t)
 		})
+	}
+}
+
+// wantNoFreeClusterInUse checks the FAT at start with each recorded write to it as the only one since the last flush: a disk may
+// store them in any order. Linux makes the file system read-only when it removes a file or folder whose cluster is free. The cuts
+// that are booted hit such a moment only by chance.
+func (c cutter) wantNoFreeClusterInUse(t *testing.T, rec *sweep.Recording, start, size int64) {
+	base, err := os.Open(c.base)
+	must(t, err)
+	defer base.Close()
+	fat, err := os.Create(filepath.Join(t.TempDir(), "fat.img"))
+	must(t, err)
+	defer fat.Close()
+	_, err = io.Copy(fat, io.NewSectionReader(base, start, size))
+	must(t, err)
+	store := func(e sweep.Entry) {
+		_, err := io.Copy(io.NewOffsetWriter(fat, e.Sector*sweep.SectorSize-start), io.NewSectionReader(rec.Log, e.Data, e.End-e.Data))
+		must(t, err)
+	}
+	var cached []sweep.Entry
+	for i, e := range rec.Entries {
+		if e.Flags&sweep.Flush != 0 {
+			for _, write := range cached {
+				store(write)
+			}
+			cached = nil
+		}
+		at := e.Sector*sweep.SectorSize - start
+		if e.Data == 0 || at < 0 || at >= size {
+			continue
+		}
+		cached = append(cached, e)
+		flushed := make([]byte, e.End-e.Data)
+		_, err := fat.ReadAt(flushed, at)
+		must(t, err)
+		store(e)
+		out, err := exec.Command("fsck.fat", "-n", fat.Name()).CombinedOutput() // it also fails for what is harmless, such as lost clusters
+		if !strings.Contains(string(out), " files, ") {
+			t.Fatalf("after write %d, fsck.fat did not finish: %v\n%s", i, err, out)
+		}
+		if strings.Contains(string(out), "Contains a free cluster") {
+			t.Errorf("after write %d:\n%s", i, out)
+		}
+		_, err = fat.WriteAt(flushed, at)
+		must(t, err)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/init/internal/unlock"
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
+	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
@@ -285,7 +286,7 @@ func (d *dataPartition) eraseSeed(v encryption.Volume) error {
 			if !strings.EqualFold(path, filepath.Join(sources.System, partition.SeedImages)) {
 				_ = overwrite(path) // a folder cannot be, and the free space follows
 			}
-			err = errors.Join(err, os.RemoveAll(path))
+			err = errors.Join(err, bootloader.RemoveAll(path))
 		}
 		return err
 	})

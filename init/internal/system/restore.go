@@ -47,7 +47,7 @@ func (m *machine) restoreVolumes(context.Context) error {
 func removeSeedBackup() error {
 	key := filepath.Join(sources.SeedRoot("/"), partition.SeedBackupKey)
 	err := bootloader.Dir{Path: sources.SeedRoot("/")}.Do(true, func() error {
-		return errors.Join(overwrite(key), os.RemoveAll(filepath.Join(sources.SeedRoot("/"), partition.SeedBackup)), os.RemoveAll(key))
+		return errors.Join(overwrite(key), bootloader.RemoveAll(filepath.Join(sources.SeedRoot("/"), partition.SeedBackup)), bootloader.RemoveAll(key))
 	})
 	if err != nil {
 		return fmt.Errorf("the backup is restored, but its key is still in %s: %w", key, err)

@@ -186,9 +186,41 @@ func makeWay(path string) (fs.FileInfo, error) {
 	case err != nil:
 		return nil, err
 	case !info.Mode().IsRegular():
-		return nil, os.RemoveAll(path)
+		return nil, RemoveAll(path)
 	}
 	return info, nil
+}
+
+// RemoveAll is os.RemoveAll for CAIRN_SYS; call it within Do. FAT has no journal, and Linux may write the allocation table before
+// the folder. After a power cut between the two, the folder names free clusters: the next new file gets them, and a second
+// removal makes the file system read-only. So each name is gone from the disk before its clusters are freed, and a power cut
+// can only lose those of one file.
+func RemoveAll(path string) (err error) {
+	f, err := os.OpenFile(path, unix.O_PATH|unix.O_NOFOLLOW, 0) // its clusters stay in use until it is closed
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close()) }()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	if info.IsDir() {
+		entries, err := os.ReadDir(path)
+		for _, e := range entries {
+			err = errors.Join(err, RemoveAll(filepath.Join(path, e.Name())))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := os.Remove(path); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(path))
 }
 
 func syncDir(path string) error {

@@ -131,10 +131,8 @@ func holds(path string, data []byte) bool {
 // name clusters that the allocation table calls free. Flushing a folder writes the table, but not the new size of a file in it.
 func replace(path string, data []byte) error {
 	dir := filepath.Dir(path)
-	if old, err := os.Open(path); err == nil { // its clusters stay in use until it is closed
-		if err := errors.Join(os.Remove(path), atomicfile.SyncDir(dir), old.Close()); err != nil {
-			return err
-		}
+	if err := bootloader.RemoveAll(path); err != nil {
+		return err
 	}
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
 	if err != nil {
