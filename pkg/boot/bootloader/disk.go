@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Mount is where init mounts CAIRN_SYS, read-only.
@@ -160,6 +162,13 @@ func (d Dir) Overwrite(name string, data []byte) (err error) {
 			return err
 		}
 	}
+	// Flushing a file writes its entry before the allocation table, so the entry could name free clusters. Flushing the
+	// folder writes the table without the file's new size.
+	if info == nil || info.Size() < int64(len(data)) {
+		if err := atomicfile.SyncDir(filepath.Dir(path)); err != nil {
+			return err
+		}
+	}
 	if err := f.Sync(); err != nil {
 		return err
 	}
@@ -169,9 +178,6 @@ func (d Dir) Overwrite(name string, data []byte) (err error) {
 	}
 	if !bytes.Equal(back, data) {
 		return fmt.Errorf("%s: %w", path, ErrReadBack)
-	}
-	if info == nil || info.Size() != int64(len(data)) {
-		return syncDir(filepath.Dir(path))
 	}
 	return nil
 }
@@ -220,13 +226,5 @@ func RemoveAll(path string) (err error) {
 	if err := os.Remove(path); err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return atomicfile.SyncDir(filepath.Dir(path))
 }
