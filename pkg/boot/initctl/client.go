@@ -63,12 +63,21 @@ func (c Client) call(ctx context.Context, req Request) (response, error) {
 		return response{}, fmt.Errorf("connect to init: %w", err)
 	}
 	defer conn.Close()
-	if !req.Verb.ShutsDown() {
-		defer context.AfterFunc(ctx, func() { conn.Close() })()
-	}
 	if err := conn.SetDeadline(time.Now().Add(2 * ioTimeout)); err != nil {
 		return response{}, fmt.Errorf("connect to init: %w", err)
 	}
+	if !req.Verb.ShutsDown() {
+		defer context.AfterFunc(ctx, func() { conn.Close() })()
+	}
+	res, err := exchange(conn, req)
+	if errors.Is(err, net.ErrClosed) { // by the end of ctx
+		return response{}, fmt.Errorf("answer of init to %s: %w", req.Verb, ctx.Err())
+	}
+	return res, err
+}
+
+// exchange sends a request and reads the answer.
+func exchange(conn net.Conn, req Request) (response, error) {
 	data, err := json.Marshal(req)
 	if err != nil {
 		return response{}, fmt.Errorf("encode request: %w", err)

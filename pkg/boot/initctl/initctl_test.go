@@ -238,9 +238,8 @@ func TestClientHeedsContext(t *testing.T) {
 	defer ln.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	begin := time.Now()
-	if _, err := (Client{Path: path}).Status(ctx); err == nil || time.Since(begin) > 4*time.Second {
-		t.Errorf("Status() = %v after %s; want an error soon", err, time.Since(begin))
+	if _, err := (Client{Path: path}).Status(ctx); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("Status() = %v; want the context's error", err)
 	}
 }
 
