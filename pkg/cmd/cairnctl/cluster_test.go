@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -203,6 +204,26 @@ func TestReset(t *testing.T) {
 	request, err := os.ReadFile(filepath.Join(p.root, reset.Marker))
 	if err != nil || !strings.Contains(string(request), `"keepConfig":true`) {
 		t.Errorf("the request is %q, %v", request, err)
+	}
+}
+
+func TestResetWithoutReboot(t *testing.T) {
+	p := paths{root: t.TempDir(), daemon: serveSocket(t, func(w http.ResponseWriter, r *http.Request) {
+		if r.Method != http.MethodGet {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
+		fmt.Fprint(w, "{}")
+	})}
+	marker := filepath.Join(p.root, reset.Marker)
+	if err := os.MkdirAll(filepath.Dir(marker), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	_, errs, code := cairnctl(t, p, "reset", "--yes")
+	if code != exitFailed || !strings.Contains(errs, "the next boot still resets") || !strings.Contains(errs, reset.Marker) {
+		t.Errorf("exit code %d, %q", code, errs)
+	}
+	if _, err := os.Stat(marker); err != nil {
+		t.Errorf("the request is gone: %v", err)
 	}
 }
 

@@ -61,7 +61,12 @@ func resetCommand(n node) *cobra.Command {
 		if err := request.Write(n.root); err != nil {
 			return err
 		}
-		return n.do(cmd.Context(), initctl.Request{Verb: initctl.VerbReboot})
+		// The request stays after an error, because the reboot may have begun all the same.
+		if err := n.do(cmd.Context(), initctl.Request{Verb: initctl.VerbReboot}); err != nil {
+			return fmt.Errorf("reboot: %w; the next boot still resets the machine: run 'cairnctl reboot', or remove %s to keep the data",
+				err, reset.Marker)
+		}
+		return nil
 	}
 	return cmd
 }
