@@ -32,6 +32,30 @@ func TestLinkerFlags(t *testing.T) {
 	}
 }
 
+// TestPatchMustFit checks what stops a build whose dqlite is not the one that the patches are for.
+func TestPatchMustFit(t *testing.T) {
+	if _, err := exec.LookPath("patch"); err != nil {
+		t.Skipf("cannot patch here: %v", err)
+	}
+	p := patch{"1.patch", "--- a/file\n+++ b/file\n@@ -1,3 +1,3 @@\n before\n-old\n+new\n after\n"}
+	for _, tt := range []struct {
+		name, source string
+		fits         bool
+	}{
+		{"same source", "before\nold\nafter\n", true},
+		{"other context", "changed\nold\nafter\n", false},
+		{"upstream has the change", "before\nnew\nafter\n", false},
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "file"), []byte(tt.source), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if err := p.apply(t.Context(), dir); (err == nil) != tt.fits {
+			t.Errorf("%s: apply = %v; want it to fit: %t", tt.name, err, tt.fits)
+		}
+	}
+}
+
 func TestModuleVersions(t *testing.T) {
 	versions, err := moduleVersions(t.Context(), "../../../go.mod")
 	if err != nil {

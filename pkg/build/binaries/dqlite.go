@@ -162,7 +162,8 @@ func dqlitePatches() (all []patch, err error) {
 // apply changes the source in dir.
 func (p patch) apply(ctx context.Context, dir string) error {
 	// No fuzz: a patch that only nearly fits a new release has to be looked at.
-	cmd := exec.CommandContext(ctx, "patch", "-p1", "--fuzz=0", "--batch", "--directory="+dir)
+	// Without --forward, a patch that the release already has would be taken back.
+	cmd := exec.CommandContext(ctx, "patch", "-p1", "--fuzz=0", "--batch", "--forward", "--directory="+dir)
 	cmd.Stdin = strings.NewReader(p.text)
 	child.Bind(cmd)
 	if out, err := cmd.CombinedOutput(); err != nil {

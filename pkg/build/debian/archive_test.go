@@ -1,6 +1,8 @@
 package debian
 
 import (
+	"crypto/sha1"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -94,6 +96,28 @@ func TestSource(t *testing.T) {
 	}
 	if _, err := os.Stat(filepath.Join(dir, "configure.ac")); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestPins checks each pin against its files. A build does not notice a wrong SHA-1 while the mirror has the file.
+func TestPins(t *testing.T) {
+	a := open(t, "amd64")
+	for _, pins := range []map[string]pin{sourcePins, binaryPins} {
+		for name, p := range pins {
+			if first := p.files[0].path; !strings.Contains(first, name+"_"+p.version+".") && !strings.Contains(first, name+"_"+p.version+"_") {
+				t.Errorf("%s is not version %s of %s", first, p.version, name)
+			}
+			for _, f := range p.files {
+				paths, err := a.fetch(t.Context(), []remoteFile{a.locate(f)})
+				if err != nil {
+					t.Fatal(err)
+				}
+				data, err := os.ReadFile(paths[0])
+				if got := fmt.Sprintf("%x", sha1.Sum(data)); err != nil || got != f.sha1 {
+					t.Errorf("SHA-1 of %s = %s, %v; the pin has %s", f.path, got, err, f.sha1)
+				}
+			}
+		}
 	}
 }
 

@@ -2,6 +2,8 @@
 //
 // It leaves the build machine's own packages alone: apt works on a private root with its own sources, lists and an
 // empty package database. No maintainer script ever runs.
+//
+// Packages of Debian stable come in their newest version. The few from Debian unstable are pinned by version and digest, in pins.go.
 package debian
 
 import (
@@ -27,9 +29,6 @@ const (
 	SuiteVersion = "13"
 	// Backports has newer packages for Suite. Only what is asked for as NAME/Backports comes from there.
 	Backports = Suite + "-backports"
-	// sourceSuite is where source packages come from: the few we compile
-	// ourselves are those of which Suite's version is too old.
-	sourceSuite = "sid"
 
 	keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"
 	// maxAge is how long package lists serve before they are fetched anew.
@@ -39,21 +38,39 @@ const (
 // Archive is Debian for one architecture. Its methods are safe for concurrent
 // use, by several processes too.
 type Archive struct {
-	cache *cache.Cache
-	arch  string
-	root  string // of apt: configuration, lists, index caches
+	cache    *cache.Cache
+	arch     string
+	root     string // of apt: configuration, lists, index caches
+	mirror   string // the address of the main archive
+	snapshot string // the address of the snapshot archive
 }
 
 // Open returns the archive for arch, a Debian architecture name such as
 // "amd64" or "armhf". Package lists are fetched when there are none younger
 // than a day; without a connection older ones serve.
-func Open(ctx context.Context, c *cache.Cache, arch string) (*Archive, error) {
-	a := &Archive{cache: c, arch: arch, root: filepath.Join(c.Dir(), "apt", arch)}
-	if err := a.configure(ctx); err != nil {
-		return nil, fmt.Errorf("open debian archive for %s: %w", arch, err)
+func Open(ctx context.Context, c *cache.Cache, arch string) (_ *Archive, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("open debian archive for %s: %w", arch, err)
+		}
+	}()
+	for _, need := range []struct{ file, pkg string }{
+		{keyring, "debian-archive-keyring"}, {aptHelper, "apt"},
+	} {
+		if _, err := os.Stat(need.file); err != nil {
+			return nil, fmt.Errorf("%w (install %s)", err, need.pkg)
+		}
+	}
+	m, err := machineMirrors(ctx)
+	if err != nil {
+		return nil, err
+	}
+	a := &Archive{cache: c, arch: arch, root: filepath.Join(c.Dir(), "apt", arch), mirror: m.main, snapshot: snapshotArchive}
+	if err := a.configure(m.sourcesList(arch)); err != nil {
+		return nil, err
 	}
 	if err := a.update(ctx); err != nil {
-		return nil, fmt.Errorf("open debian archive for %s: %w", arch, err)
+		return nil, err
 	}
 	return a, nil
 }
@@ -67,27 +84,15 @@ func (a *Archive) path(elem ...string) string {
 
 // configure writes apt's private configuration. It is read after the build
 // machine's own, so a proxy or credentials set there stay in force.
-func (a *Archive) configure(ctx context.Context) error {
-	for _, need := range []struct{ file, pkg string }{
-		{keyring, "debian-archive-keyring"}, {aptHelper, "apt"},
-	} {
-		if _, err := os.Stat(need.file); err != nil {
-			return fmt.Errorf("%w (install %s)", err, need.pkg)
-		}
-	}
+func (a *Archive) configure(sources string) error {
 	for _, dir := range []string{"lists/partial", "cache/archives/partial"} {
 		if err := os.MkdirAll(a.path(dir), 0o755); err != nil {
 			return err
 		}
 	}
-	m, err := machineMirrors(ctx)
-	if err != nil {
-		return err
-	}
 	for name, text := range map[string]string{
-		"sources.list": m.sourcesList(a.arch),
+		"sources.list": sources,
 		"apt.conf":     a.config(),
-		"preferences":  "Package: *\nPin: release n=" + sourceSuite + "\nPin-Priority: 1\n", // only what is asked for as NAME/sid
 		"status":       "",
 	} {
 		if err := replaceFile(a.path(name), text); err != nil {
@@ -138,7 +143,7 @@ func (a *Archive) config() string {
 		`Dir::Cache::pkgcache "";`, // depends on the status file, which Resolve varies
 		fmt.Sprintf(`Dir::Etc::sourcelist %q;`, a.path("sources.list")),
 		`Dir::Etc::sourceparts "/dev/null";`,
-		fmt.Sprintf(`Dir::Etc::preferences %q;`, a.path("preferences")),
+		`Dir::Etc::preferences "/dev/null";`,
 		`Dir::Etc::preferencesparts "/dev/null";`,
 		`Debug::NoLocking "true";`, // only update writes, under our own lock
 		"",

@@ -22,19 +22,20 @@ const aptHelper = "/usr/lib/apt/apt-helper"
 func (a *Archive) Fetch(ctx context.Context, pkgs []Package) ([]string, error) {
 	files := make([]remoteFile, 0, len(pkgs))
 	for _, p := range pkgs {
-		files = append(files, remoteFile{uri: p.uri, name: p.Name, sha256: p.SHA256})
+		files = append(files, remoteFile{uri: p.uri, fallback: p.fallback, name: p.Name, sha256: p.SHA256})
 	}
 	return a.fetch(ctx, files)
 }
 
+// stored returns the path that f has in the cache.
+func (a *Archive) stored(f remoteFile) string { return filepath.Join(a.store(), f.sha256) }
+
+func (a *Archive) store() string { return filepath.Join(a.cache.Dir(), "debian-files") }
+
 func (a *Archive) fetch(ctx context.Context, files []remoteFile) (paths []string, err error) {
-	store := filepath.Join(a.cache.Dir(), "debian-files")
-	if err := os.MkdirAll(store, 0o755); err != nil {
-		return nil, err
-	}
 	var missing []remoteFile
 	for _, f := range files {
-		path := filepath.Join(store, f.sha256)
+		path := a.stored(f)
 		paths = append(paths, path)
 		if err := verify(path, f.sha256); err == nil {
 			continue
@@ -51,30 +52,51 @@ func (a *Archive) fetch(ctx context.Context, files []remoteFile) (paths []string
 	if len(missing) == 0 {
 		return paths, nil
 	}
-	step := progress.FromContext(ctx).Start(fmt.Sprintf("debian: download %d files", len(missing)))
-	defer step.Done(&err)
-	tmp, err := os.MkdirTemp(store, "download.*")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(tmp)
-	args := []string{"download-file"}
+	defer progress.FromContext(ctx).Start(fmt.Sprintf("debian: download %d files", len(missing))).Done(&err)
+	var listed []remoteFile
 	for _, f := range missing {
-		args = append(args, f.uri, filepath.Join(tmp, f.sha256), "SHA256:"+f.sha256)
-	}
-	if _, err := a.run(ctx, aptHelper, args...); err != nil {
-		return nil, err
-	}
-	for _, f := range missing {
-		got := filepath.Join(tmp, f.sha256)
-		if err := verify(got, f.sha256); err != nil {
-			return nil, fmt.Errorf("download %s: %w", f.uri, err)
-		}
-		if err := os.Rename(got, filepath.Join(store, f.sha256)); err != nil {
+		if f.fallback == "" {
+			listed = append(listed, f)
+		} else if err := a.downloadPinned(ctx, f); err != nil {
 			return nil, err
 		}
 	}
+	if err := a.download(ctx, listed...); err != nil {
+		return nil, err
+	}
 	return paths, nil
+}
+
+// download puts files into the cache, if their digests are right.
+func (a *Archive) download(ctx context.Context, files ...remoteFile) error {
+	if len(files) == 0 {
+		return nil
+	}
+	if err := os.MkdirAll(a.store(), 0o755); err != nil {
+		return err
+	}
+	tmp, err := os.MkdirTemp(a.store(), "download.*")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(tmp)
+	args := []string{"download-file"}
+	for _, f := range files {
+		args = append(args, f.uri, filepath.Join(tmp, f.sha256), "SHA256:"+f.sha256)
+	}
+	if _, err := a.run(ctx, aptHelper, args...); err != nil {
+		return err
+	}
+	for _, f := range files {
+		got := filepath.Join(tmp, f.sha256)
+		if err := verify(got, f.sha256); err != nil {
+			return fmt.Errorf("download %s: %w", f.uri, err)
+		}
+		if err := os.Rename(got, a.stored(f)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // verify compares the digest of a file with want, in hex.

@@ -19,6 +19,9 @@ var defaultMirrors = mirrors{
 	security: "http://deb.debian.org/debian-security",
 }
 
+// snapshotArchive keeps every file that Debian has published.
+const snapshotArchive = "http://snapshot.debian.org"
+
 // machineMirrors returns the mirrors that the build machine's own apt uses, so
 // that a machine behind its own mirror works. Files are trusted for Debian's
 // signature on them, not for where they come from.
@@ -92,9 +95,5 @@ func (m mirrors) sourcesList(arch string) string {
 	deb(m.main, Suite+"-updates", "main non-free-firmware")
 	deb(m.security, Suite+"-security", "main non-free-firmware")
 	deb(m.main, Backports, "main")
-	if arch != "amd64" { // for the Raspberry Pi
-		deb(m.main, sourceSuite, "non-free-firmware")
-	}
-	fmt.Fprintf(&b, "deb-src [signed-by=%s targets=Sources] %s %s main\n", keyring, m.main, sourceSuite)
 	return b.String()
 }

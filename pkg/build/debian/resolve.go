@@ -23,7 +23,7 @@ type Package struct {
 	// its version in parentheses.
 	Source string `json:"source"`
 
-	uri string
+	uri, fallback string // as in remoteFile
 }
 
 // Versions returns the versions of a package that the archive has, the newest
@@ -55,14 +55,29 @@ func parseVersions(out string) []string {
 // busybox=1:1.37.0-6, and a name with a minus sign at its
 // end is left out: it and what only it needs are not wanted, because a
 // dependency on it is one of maintainer scripts, or is met otherwise. It counts as installed in the archive's version, or in the one
-// that it names: linux-base=9999-.
+// that it names: linux-base=9999-. The name of a pinned package stands for its pinned version.
 func (a *Archive) Resolve(ctx context.Context, names ...string) (_ []Package, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("resolve debian packages: %w", err)
 		}
 	}()
-	wanted, without := splitNames(names)
+	pkgs, names := a.splitPinned(names)
+	if wanted, without := splitNames(names); len(wanted) > 0 {
+		chosen, err := a.solve(ctx, wanted, without)
+		if err != nil {
+			return nil, err
+		}
+		pkgs = append(pkgs, chosen...)
+	}
+	slices.SortFunc(pkgs, byName)
+	return pkgs, nil
+}
+
+func byName(x, y Package) int { return cmp.Compare(x.Name, y.Name) }
+
+// solve returns the packages that apt would install.
+func (a *Archive) solve(ctx context.Context, wanted, without []string) ([]Package, error) {
 	versions, err := a.candidates(ctx, without)
 	if err != nil {
 		return nil, err
@@ -97,7 +112,7 @@ func (a *Archive) listed(ctx context.Context, uris string, names []string) ([]Pa
 	if err := a.addSources(ctx, pkgs); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(pkgs, func(x, y Package) int { return cmp.Compare(x.Name, y.Name) })
+	slices.SortFunc(pkgs, byName)
 	return pkgs, nil
 }
 
@@ -169,6 +184,7 @@ func parseURIs(out string) ([]Package, error) {
 // remoteFile is a file of the archive.
 type remoteFile struct {
 	uri, name, sha256 string
+	fallback          string // a second URI; only a pinned file has one
 }
 
 func parseURI(line string) (remoteFile, error) {

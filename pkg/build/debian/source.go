@@ -11,7 +11,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/cache"
 )
 
-// Source returns the unpacked source of a source package of Debian unstable,
+// Source returns the unpacked source of a pinned source package,
 // with Debian's patches applied, and its version. The directory must not be
 // changed: build in a copy. It needs dpkg-dev on the build machine.
 func (a *Archive) Source(ctx context.Context, pkg string) (dir, version string, err error) {
@@ -20,32 +20,25 @@ func (a *Archive) Source(ctx context.Context, pkg string) (dir, version string, 
 			err = fmt.Errorf("debian source %s: %w", pkg, err)
 		}
 	}()
-	out, err := a.run(ctx, "apt-get", "source", "-qq", "--print-uris", "--download-only", pkg)
-	if err != nil {
-		return "", "", err
+	p, ok := sourcePins[pkg]
+	if !ok {
+		return "", "", errors.New("it is not pinned: add it to pkg/build/debian/pins.go")
 	}
 	var files []remoteFile
 	var dsc string
 	key := cache.NewKey("debian-source")
-	for line := range strings.Lines(string(out)) {
-		f, err := parseURI(strings.TrimSpace(line))
-		if err != nil {
-			return "", "", err
-		}
-		if name, ok := strings.CutSuffix(f.name, ".dsc"); ok {
+	for _, pinned := range p.files {
+		f := a.locate(pinned)
+		if strings.HasSuffix(f.name, ".dsc") {
 			dsc = f.name
-			_, version, _ = strings.Cut(name, "_")
 		}
 		files = append(files, f)
 		key.String(f.name, f.sha256)
 	}
-	if dsc == "" {
-		return "", "", errors.New("apt names no .dsc file")
-	}
 	entry, err := a.cache.Get(ctx, key, func(ctx context.Context, dir string) error {
 		return a.unpackSource(ctx, dir, dsc, files)
 	})
-	return filepath.Join(entry, "source"), version, err
+	return filepath.Join(entry, "source"), p.version, err
 }
 
 // unpackSource fills dir/source. The files need their own names for that,
@@ -64,7 +57,7 @@ func (a *Archive) unpackSource(ctx context.Context, dir, dsc string, files []rem
 			return err
 		}
 	}
-	// Debian's signature covers the digests of all parts already.
+	// The pin has the digests of all parts, and fetch has checked them.
 	if _, err := output(ctx, "dpkg-source", "--no-check", "--extract", filepath.Join(parts, dsc), filepath.Join(dir, "source")); err != nil {
 		return err
 	}

@@ -19,9 +19,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 )
 
-// PiPackages are Debian's packages for the Pi. The firmware comes from Debian unstable: that of Debian 13 finds no partition
-// of a GPT on a Pi 4 with an EEPROM from 2025 or later (raspberrypi/rpi-eeprom#668).
-var PiPackages = []string{"raspi-firmware/sid", "dosfstools-", "u-boot-rpi"}
+// PiPackages are Debian's packages for the Pi. Package debian pins the version of the firmware.
+var PiPackages = []string{"raspi-firmware", "u-boot-rpi"}
 
 // RaspberryPi is the part of a Recipe that lets a Raspberry Pi start GRUB.
 type RaspberryPi struct {

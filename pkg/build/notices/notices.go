@@ -10,7 +10,6 @@ package notices
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
@@ -46,7 +45,7 @@ func (c *Collection) AddImage(ctx context.Context, archive *debian.Archive, m im
 	if err := c.addCommonLicenses(ctx, archive); err != nil {
 		return err
 	}
-	if err := c.addDqlite(ctx, archive, m.Dqlite); err != nil {
+	if err := c.addDqlite(ctx, archive); err != nil {
 		return err
 	}
 	if err := c.addModules(ctx, m.DataModules); err != nil {
@@ -88,13 +87,10 @@ func (c *Collection) addCommonLicenses(ctx context.Context, archive *debian.Arch
 }
 
 // addDqlite adds the one source package that the build compiles itself.
-func (c *Collection) addDqlite(ctx context.Context, archive *debian.Archive, version string) error {
-	dir, current, err := archive.Source(ctx, "dqlite")
+func (c *Collection) addDqlite(ctx context.Context, archive *debian.Archive) error {
+	dir, version, err := archive.Source(ctx, "dqlite")
 	if err != nil {
 		return err
-	}
-	if current != version {
-		return fmt.Errorf("the image has dqlite %s, but Debian has moved to %s: build the image again", version, current)
 	}
 	c.addSource("debian", "dqlite", version)
 	return c.copy(copyrightFile("dqlite", version), filepath.Join(dir, "debian/copyright"))
