@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,7 +18,6 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/build/cache"
-	"github.com/cairn-os/cairn/pkg/build/progress"
 )
 
 const (
@@ -69,7 +67,7 @@ func Open(ctx context.Context, c *cache.Cache, arch string) (_ *Archive, err err
 	if err := a.configure(m.sourcesList(arch)); err != nil {
 		return nil, err
 	}
-	if err := a.update(ctx); err != nil {
+	if err := a.update(ctx, maxAge); err != nil {
 		return nil, err
 	}
 	return a, nil
@@ -148,54 +146,6 @@ func (a *Archive) config() string {
 		`Debug::NoLocking "true";`, // only update writes, under our own lock
 		"",
 	}, "\n")
-}
-
-// update fetches the lists unless they were made from the same sources less
-// than maxAge ago.
-func (a *Archive) update(ctx context.Context) (err error) {
-	unlock, err := cache.Lock(ctx, a.path("update.lock"))
-	if err != nil {
-		return err
-	}
-	defer unlock()
-	sources, err := os.ReadFile(a.path("sources.list"))
-	if err != nil {
-		return err
-	}
-	stamp := a.path("updated")
-	known := false
-	if info, err := os.Stat(stamp); err == nil {
-		made, err := os.ReadFile(stamp)
-		if err != nil {
-			return err
-		}
-		known = bytes.Equal(made, sources)
-		if known && time.Since(info.ModTime()) < maxAge {
-			return nil
-		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	p := progress.FromContext(ctx)
-	step := p.Start("debian: fetch package lists for " + a.arch)
-	defer step.Done(&err)
-	if _, err := a.run(ctx, "apt-get", "update", "-qq", "-o", "APT::Update::Error-Mode=any"); err != nil {
-		if known && ctx.Err() == nil {
-			step.Update(fmt.Sprintf("old lists serve: %v", err))
-			return nil
-		}
-		return err
-	}
-	return replaceStamp(stamp, sources)
-}
-
-// replaceStamp is replaceFile that counts as new even when nothing changed.
-func replaceStamp(path string, data []byte) error {
-	if err := replaceFile(path, string(data)); err != nil {
-		return err
-	}
-	now := time.Now()
-	return os.Chtimes(path, now, now)
 }
 
 // run runs a program of apt on the private root and returns its output.

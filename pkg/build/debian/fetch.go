@@ -19,6 +19,9 @@ const aptHelper = "/usr/lib/apt/apt-helper"
 
 // Fetch downloads packages that the cache lacks and returns their files in the
 // order of pkgs. Every file's digest is checked, cached or not.
+//
+// A mirror drops a package when an update replaces it. So after a failed download Fetch renews the package lists, and
+// WithSteadyLists then starts its caller again.
 func (a *Archive) Fetch(ctx context.Context, pkgs []Package) ([]string, error) {
 	files := make([]remoteFile, 0, len(pkgs))
 	for _, p := range pkgs {
@@ -62,7 +65,7 @@ func (a *Archive) fetch(ctx context.Context, files []remoteFile) (paths []string
 		}
 	}
 	if err := a.download(ctx, listed...); err != nil {
-		return nil, err
+		return nil, errors.Join(err, a.update(ctx, 0))
 	}
 	return paths, nil
 }

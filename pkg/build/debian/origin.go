@@ -56,21 +56,35 @@ func (a *Archive) Copyright(ctx context.Context, p Package) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("debian package %s %s has no copyright file", p.Name, p.Version)
 	}
-	pkgs, err := a.Named(ctx, path.Base(other))
+	owner, err := a.fetchNamed(ctx, path.Base(other))
 	if err != nil {
 		return nil, fmt.Errorf("find the copyright file of %s: %w", p.Name, err)
 	}
-	return a.Copyright(ctx, pkgs[0])
+	return a.Copyright(ctx, owner)
+}
+
+// fetchNamed returns the package with a name, after it has put it into the cache.
+func (a *Archive) fetchNamed(ctx context.Context, name string) (p Package, err error) {
+	err = WithSteadyLists(ctx, func() error {
+		pkgs, err := a.Named(ctx, name)
+		if err != nil {
+			return err
+		}
+		p = pkgs[0]
+		_, err = a.Fetch(ctx, pkgs)
+		return err
+	}, a)
+	return p, err
 }
 
 // CommonLicenses returns the texts that copyright files refer to as /usr/share/common-licenses/NAME, by that name.
 func (a *Archive) CommonLicenses(ctx context.Context) (map[string][]byte, error) {
 	const folder = "usr/share/common-licenses"
-	pkgs, err := a.Named(ctx, "base-files")
+	p, err := a.fetchNamed(ctx, "base-files")
 	if err != nil {
 		return nil, err
 	}
-	files, links, err := a.read(ctx, pkgs[0], func(name string) bool { return path.Dir(name) == folder })
+	files, links, err := a.read(ctx, p, func(name string) bool { return path.Dir(name) == folder })
 	if err != nil {
 		return nil, err
 	}

@@ -22,6 +22,14 @@ import (
 // on, unpacked, and what they are; names are those of Resolve. It must not be
 // changed.
 func (a *Archive) Tree(ctx context.Context, names ...string) (dir string, pkgs []Package, err error) {
+	err = WithSteadyLists(ctx, func() (err error) {
+		dir, pkgs, err = a.tree(ctx, names)
+		return err
+	}, a)
+	return dir, pkgs, err
+}
+
+func (a *Archive) tree(ctx context.Context, names []string) (dir string, pkgs []Package, err error) {
 	pkgs, err = a.Resolve(ctx, names...)
 	if err != nil {
 		return "", nil, err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/grub"
 	"github.com/cairn-os/cairn/pkg/build/initramfs"
@@ -59,15 +60,29 @@ func (b *Builder) lock(ctx context.Context) (unlock func(), err error) {
 	return cache.Lock(ctx, path)
 }
 
-// Image builds the disk image and all it consists of, and writes the outputs.
-// compress adds disk.img.zst, which takes minutes and which a machine that
-// runs here does not need.
-func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
+// run calls build under the lock. If Debian's package lists change meanwhile, it starts again: the image and its manifest must
+// not mix two states of the archive.
+func (b *Builder) run(ctx context.Context, build func() (*Output, error)) (out *Output, err error) {
 	unlock, err := b.lock(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer unlock()
+	err = debian.WithSteadyLists(ctx, func() (err error) {
+		out, err = build()
+		return err
+	}, b.archive, b.host)
+	return out, err
+}
+
+// Image builds the disk image and all it consists of, and writes the outputs.
+// compress adds disk.img.zst, which takes minutes and which a machine that
+// runs here does not need.
+func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
+	return b.run(ctx, func() (*Output, error) { return b.image(ctx, compress) })
+}
+
+func (b *Builder) image(ctx context.Context, compress bool) (*Output, error) {
 	recipe, err := disk.ReadRecipe(b.recipe(b.o.Target.Name, "disk.yaml"))
 	if err != nil {
 		return nil, err
@@ -102,16 +117,13 @@ func (b *Builder) Image(ctx context.Context, compress bool) (*Output, error) {
 // Tree builds what a machine in namespaces runs. That needs no kernel and no disk, so a bare machine has it in a third
 // of the time. The Output names nothing that boots.
 func (b *Builder) Tree(ctx context.Context) (*Output, error) {
-	unlock, err := b.lock(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer unlock()
-	p, err := b.parts(ctx, nil)
-	if err != nil {
-		return nil, err
-	}
-	return b.output(p)
+	return b.run(ctx, func() (*Output, error) {
+		p, err := b.parts(ctx, nil)
+		if err != nil {
+			return nil, err
+		}
+		return b.output(p)
+	})
 }
 
 // output names what p holds, and puts a kubectl into the output directory if the build machine can run it.
