@@ -12,16 +12,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/debian"
 )
 
-// qemuPackages are what an installation consists of. apt takes a dependency from the backports only if it is named so.
-var qemuPackages = []string{
-	"qemu-system-x86/" + debian.Backports,
-	"qemu-system-arm/" + debian.Backports,
-	"qemu-system-common/" + debian.Backports,
-	"qemu-system-data/" + debian.Backports,
-	"seabios/" + debian.Backports,
-	"ipxe-qemu",
-	"libfaketime",
-}
+// qemuPackages are what an installation consists of, with their dependencies.
+var qemuPackages = []string{"qemu-system-x86/" + debian.Backports, "qemu-system-arm/" + debian.Backports, "libfaketime"}
 
 // installation is QEMU from the backports of the Debian release that images are made of, unpacked in the build cache.
 //

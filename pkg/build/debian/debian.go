@@ -25,7 +25,7 @@ const (
 	Suite = "trixie"
 	// SuiteVersion is the number of Suite.
 	SuiteVersion = "13"
-	// Backports has newer packages for Suite. Only what is asked for as NAME/Backports comes from there.
+	// Backports has newer packages for Suite. Resolve takes them only if a name has the form NAME/Backports.
 	Backports = Suite + "-backports"
 
 	keyring = "/usr/share/keyrings/debian-archive-keyring.gpg"

@@ -44,16 +44,28 @@ func (r *repository) publish(version string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	list := fmt.Sprintf("%sFilename: %s\nSize: %d\nSHA256: %x\n", control, name, len(data), sha256.Sum256(data))
+	r.writeLists(".", "", record(control, name, data))
+	return deb
+}
+
+// record returns a package's entry in a list.
+func record(control, file string, data []byte) string {
+	return fmt.Sprintf("%sFilename: %s\nSize: %d\nSHA256: %x\n\n", control, file, len(data), sha256.Sum256(data))
+}
+
+// writeLists writes a list of packages into a folder, and a Release file that begins with fields.
+func (r *repository) writeLists(folder, fields, list string) {
+	t := r.t
+	t.Helper()
 	r.date = r.date.Add(time.Minute)
-	release := fmt.Sprintf("Date: %s\nSHA256:\n %x %d Packages\n", r.date.UTC().Format(time.RFC1123), sha256.Sum256([]byte(list)), len(list))
+	release := fields + fmt.Sprintf("Date: %s\nSHA256:\n %x %d Packages\n", r.date.UTC().Format(time.RFC1123), sha256.Sum256([]byte(list)), len(list))
 	for name, text := range map[string]string{"Packages": list, "Release": release} {
-		writeFile(t, filepath.Join(r.dir, name), text)
-		if err := os.Chtimes(filepath.Join(r.dir, name), r.date, r.date); err != nil { // apt asks whether it is modified
+		path := filepath.Join(r.dir, folder, name)
+		writeFile(t, path, text)
+		if err := os.Chtimes(path, r.date, r.date); err != nil { // apt asks whether it is modified
 			t.Fatal(err)
 		}
 	}
-	return deb
 }
 
 func update(t *testing.T, a *Archive) {
@@ -104,6 +116,28 @@ func TestWithSteadyLists(t *testing.T) {
 		}, a)
 		if calls != tt.calls || (err != nil) != tt.fails {
 			t.Errorf("with %d updates: %d calls, %v; want %d calls, and a failure: %t", tt.updates, calls, err, tt.calls, tt.fails)
+		}
+	}
+}
+
+// TestResolveBackport has a backport that works only with another one, as QEMU does with its BIOS.
+func TestResolveBackport(t *testing.T) {
+	r, a := newRepository(t)
+	entry := func(name, version, relations string) string {
+		control := "Package: " + name + "\nVersion: " + version + "\nArchitecture: all\n" + relations
+		return record(control, name+"_"+version+"_all.deb", []byte(control))
+	}
+	r.writeLists(".", "", entry("qemu", "1", "Depends: bios\n")+entry("bios", "1", ""))
+	r.writeLists("backports", "Codename: "+Backports+"\nNotAutomatic: yes\nButAutomaticUpgrades: yes\n",
+		entry("qemu", "2", "Depends: bios\nBreaks: bios (<< 2)\n")+entry("bios", "2", ""))
+	if err := a.configure(fmt.Sprintf("deb [trusted=yes] %s ./\ndeb [trusted=yes] %[1]s backports/\n", a.mirror)); err != nil {
+		t.Fatal(err)
+	}
+	update(t, a)
+	for name, want := range map[string]string{"qemu": "1", "qemu/" + Backports: "2"} {
+		pkgs, err := a.Resolve(t.Context(), name)
+		if err != nil || len(pkgs) != 2 || pkgs[0].Version != want || pkgs[1].Version != want {
+			t.Errorf("Resolve(%s) = %v, %v; want bios and qemu in version %s", name, pkgs, err, want)
 		}
 	}
 }

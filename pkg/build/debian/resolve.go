@@ -56,6 +56,8 @@ func parseVersions(out string) []string {
 // end is left out: it and what only it needs are not wanted, because a
 // dependency on it is one of maintainer scripts, or is met otherwise. It counts as installed in the archive's version, or in the one
 // that it names: linux-base=9999-. The name of a pinned package stands for its pinned version.
+//
+// If a name has the form NAME/Backports, all packages come from there that it has: a backport may need others at any time.
 func (a *Archive) Resolve(ctx context.Context, names ...string) (_ []Package, err error) {
 	defer func() {
 		if err != nil {
@@ -93,6 +95,9 @@ func (a *Archive) solve(ctx context.Context, wanted, without []string) ([]Packag
 	}
 	// What is to be left out counts as installed, so apt needs neither it nor its dependencies.
 	args := []string{"-o", "Dir::State::status=" + status.Name(), "install", "-qq", "--print-uris", "--no-install-recommends"}
+	if slices.ContainsFunc(wanted, func(name string) bool { return strings.HasSuffix(name, "/"+Backports) }) {
+		args = append(args, "--target-release", Backports)
+	}
 	out, err := a.run(ctx, "apt-get", append(args, wanted...)...)
 	if err != nil {
 		return nil, err

@@ -50,8 +50,12 @@ func ownModules(ctx context.Context, c *cache.Cache, o Options, k Kernel) ([]str
 	if o.Target.Family == "" {
 		return nil, nil
 	}
-	archive, release, version := o.Archive, k.Version, k.Packages[0].Version // all packages of a kernel have one version
-	abi, _, _ := strings.Cut(release, "-")                                   // 6.12.122+deb13-arm64
+	meta, err := findPackage(k.Packages, metapackage(o.Target)) // what it depends on may have other versions
+	if err != nil {
+		return nil, err
+	}
+	archive, release, version := o.Archive, k.Version, meta.Version
+	abi, _, _ := strings.Cut(release, "-") // 6.12.122+deb13-arm64
 	names := []string{"linux-headers-" + release, "linux-headers-" + abi + "-common"}
 	pkgs, err := archive.Named(ctx, names[0]+"="+version, names[1]+"="+version)
 	if err != nil {

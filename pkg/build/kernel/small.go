@@ -35,7 +35,7 @@ func compileSmall(ctx context.Context, archive *debian.Archive, c *cache.Cache, 
 	if err != nil {
 		return Kernel{}, err
 	}
-	source, err := findSource(pkgs)
+	source, err := findPackage(pkgs, sourcePackage)
 	if err != nil {
 		return Kernel{}, err
 	}
@@ -63,13 +63,13 @@ func compileSmall(ctx context.Context, archive *debian.Archive, c *cache.Cache, 
 	return open(dir, []debian.Package{source})
 }
 
-func findSource(pkgs []debian.Package) (debian.Package, error) {
+func findPackage(pkgs []debian.Package, name string) (debian.Package, error) {
 	for _, p := range pkgs {
-		if p.Name == sourcePackage {
+		if p.Name == name {
 			return p, nil
 		}
 	}
-	return debian.Package{}, fmt.Errorf("the archive resolves %s without itself", sourcePackage)
+	return debian.Package{}, fmt.Errorf("the archive resolves %s without itself", name)
 }
 
 // toolVersions names the programs of the build machine that shape the output.
