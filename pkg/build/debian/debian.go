@@ -46,6 +46,8 @@ type Archive struct {
 // Open returns the archive for arch, a Debian architecture name such as
 // "amd64" or "armhf". Package lists are fetched when there are none younger
 // than a day; without a connection older ones serve.
+//
+// With $CAIRN_DEBIAN_SNAPSHOT, the archive is as it was at that time.
 func Open(ctx context.Context, c *cache.Cache, arch string) (_ *Archive, err error) {
 	defer func() {
 		if err != nil {
@@ -59,11 +61,18 @@ func Open(ctx context.Context, c *cache.Cache, arch string) (_ *Archive, err err
 			return nil, fmt.Errorf("%w (install %s)", err, need.pkg)
 		}
 	}
-	m, err := machineMirrors(ctx)
+	root := filepath.Join(c.Dir(), "apt", arch)
+	var m mirrors
+	if stamp := os.Getenv(snapshotVariable); stamp != "" {
+		root += "-" + stamp // other builds keep their lists
+		m, err = snapshotMirrors(stamp, time.Now())
+	} else {
+		m, err = machineMirrors(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}
-	a := &Archive{cache: c, arch: arch, root: filepath.Join(c.Dir(), "apt", arch), mirror: m.main, snapshot: snapshotArchive}
+	a := &Archive{cache: c, arch: arch, root: root, mirror: m.main, snapshot: snapshotArchive}
 	if err := a.configure(m.sourcesList(arch)); err != nil {
 		return nil, err
 	}

@@ -6,11 +6,14 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 )
 
 // mirrors are the archive's addresses.
 type mirrors struct {
 	main, security string
+	// frozen says that they never change, so that their Release files are past their Valid-Until.
+	frozen bool
 }
 
 // defaultMirrors are Debian's public ones, for a machine whose apt knows none.
@@ -21,6 +24,24 @@ var defaultMirrors = mirrors{
 
 // snapshotArchive keeps every file that Debian has published.
 const snapshotArchive = "http://snapshot.debian.org"
+
+// snapshotVariable names the environment variable that makes all packages come from the snapshot archive, as of a time.
+const snapshotVariable = "CAIRN_DEBIAN_SNAPSHOT"
+
+// snapshotMirrors returns Debian's archives as they were at a time before now, such as 20270106T120000Z. The snapshot archive
+// answers with its last import before that time.
+func snapshotMirrors(stamp string, now time.Time) (mirrors, error) {
+	const layout = "20060102T150405Z"
+	at, err := time.Parse(layout, stamp)
+	if err != nil || at.Format(layout) != stamp {
+		return mirrors{}, fmt.Errorf("%s is %q: must be a time in UTC, such as 20270106T120000Z", snapshotVariable, stamp)
+	}
+	if at.After(now) {
+		return mirrors{}, fmt.Errorf("%s is %s: must be in the past", snapshotVariable, stamp)
+	}
+	archives := snapshotArchive + "/archive/"
+	return mirrors{main: archives + "debian/" + stamp, security: archives + "debian-security/" + stamp, frozen: true}, nil
+}
 
 // machineMirrors returns the mirrors that the build machine's own apt uses, so
 // that a machine behind its own mirror works. Files are trusted for Debian's
@@ -87,9 +108,13 @@ var debianSuites = []string{
 }
 
 func (m mirrors) sourcesList(arch string) string {
+	options := fmt.Sprintf("arch=%s signed-by=%s targets=Packages", arch, keyring)
+	if m.frozen {
+		options += " check-valid-until=no"
+	}
 	var b strings.Builder
 	deb := func(uri, suite, components string) {
-		fmt.Fprintf(&b, "deb [arch=%s signed-by=%s targets=Packages] %s %s %s\n", arch, keyring, uri, suite, components)
+		fmt.Fprintf(&b, "deb [%s] %s %s %s\n", options, uri, suite, components)
 	}
 	deb(m.main, Suite, "main non-free-firmware")
 	deb(m.main, Suite+"-updates", "main non-free-firmware")

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 const digest = "9f5783fa48239e42260d41846fbc6c8b19c233251063524456096195660eaa09"
@@ -26,21 +27,47 @@ func TestParseMirrors(t *testing.T) {
 	}{
 		{"none", "", defaultMirrors},
 		{"a mirror of its own", "https://mirror.example/debian/ bookworm\nhttps://mirror.example/debian/ bookworm-updates\nhttps://mirror.example/sec bookworm-security\n",
-			mirrors{"https://mirror.example/debian", "https://mirror.example/sec"}},
+			mirrors{main: "https://mirror.example/debian", security: "https://mirror.example/sec"}},
 		{"other repositories", "https://other.example/node nodistro\nhttps://other.example/apt cloud-bookworm\n", defaultMirrors},
 		{"backports only are no main archive", "https://mirror.example/b bookworm-backports\n", defaultMirrors},
 		{"old name of security", "https://mirror.example/sec buster/updates\nhttps://mirror.example/s bullseye-security/updates\n",
-			mirrors{defaultMirrors.main, "https://mirror.example/s"}},
+			mirrors{main: defaultMirrors.main, security: "https://mirror.example/s"}},
 		{"a cloud image's list of mirrors", "mirror+file:/etc/apt/mirrors/debian.list/ bookworm\n",
-			mirrors{"https://mirror.example/debian", defaultMirrors.security}},
+			mirrors{main: "https://mirror.example/debian", security: defaultMirrors.security}},
 		{"the same with slashes", "mirror+file:///etc/apt/mirrors/debian.list trixie\n",
-			mirrors{"https://mirror.example/debian", defaultMirrors.security}},
+			mirrors{main: "https://mirror.example/debian", security: defaultMirrors.security}},
 		{"a list that is gone", "mirror+file:/etc/apt/mirrors/none.list/ bookworm\n", defaultMirrors},
 		{"installed from a CD", "cdrom://[Debian 12]/ bookworm\nhttps://mirror.example/debian/ bookworm\n",
-			mirrors{"https://mirror.example/debian", defaultMirrors.security}},
+			mirrors{main: "https://mirror.example/debian", security: defaultMirrors.security}},
 	} {
 		if got := parseMirrors(tt.lines, lists); got != tt.want {
 			t.Errorf("%s: parseMirrors = %+v; want %+v", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestSnapshotMirrors(t *testing.T) {
+	now := time.Date(2027, 6, 1, 0, 0, 0, 0, time.UTC)
+	m, err := snapshotMirrors("20270106T120000Z", now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(m.sourcesList("arm64")) {
+		archive := "debian"
+		if strings.Contains(line, Suite+"-security") {
+			archive = "debian-security"
+		}
+		want := " check-valid-until=no] http://snapshot.debian.org/archive/" + archive + "/20270106T120000Z " + Suite
+		if !strings.Contains(line, want) || !strings.Contains(line, "signed-by=") {
+			t.Errorf("source %q; want a signed one with %q", line, want)
+		}
+	}
+	if sources := defaultMirrors.sourcesList("arm64"); strings.Contains(sources, "check-valid-until") {
+		t.Errorf("the usual sources may be outdated:\n%s", sources)
+	}
+	for _, bad := range []string{"2027-01-06", "20271306T120000Z", "20270106T120000.5Z", "../x", "20280106T120000Z"} {
+		if _, err := snapshotMirrors(bad, now); err == nil || !strings.Contains(err.Error(), snapshotVariable) {
+			t.Errorf("snapshotMirrors(%q) = %v; want an error that names the variable", bad, err)
 		}
 	}
 }
