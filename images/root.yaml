@@ -50,6 +50,8 @@ without:
   - udev
 
 # Patterns of paths, as of Go's path.Match; a folder goes with all it holds.
+# The build only warns of a pattern that matches nothing, because any update of a
+# package can cause that. TestBuildTwice of pkg/build/rootfs fails on it.
 remove:
   - etc/apparmor.d/[^a]* # what stays is the ABI that containerd's profile names
   - etc/apparmor.d/abi/[^3]*

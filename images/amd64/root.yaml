@@ -13,6 +13,7 @@ keep:
   - usr/lib/ipxe/snponly.efi
   - usr/lib/ipxe/undionly.kpxe
   # Each of Intel's adds half a megabyte to the image, so only those of common mini PCs are here.
+  # If an update drops the version that is named, the image gets all other versions of that file.
   - usr/lib/firmware/iwlwifi-7265D-29.ucode            # 3165, 7265
   - usr/lib/firmware/iwlwifi-3168-29.ucode
   - usr/lib/firmware/iwlwifi-8265-36.ucode

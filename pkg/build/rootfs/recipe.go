@@ -22,7 +22,7 @@ type Recipe struct {
 	Without  []string `yaml:"without"`
 	// Remove lists path.Match patterns of what is deleted after unpacking.
 	Remove []string `yaml:"remove"`
-	// Keep lists paths that stay although Remove matches them.
+	// Keep lists data files that stay although Remove matches them. If one with a version in its name is gone, its other versions stay.
 	Keep []string `yaml:"keep"`
 	// Files are taken from further packages, which bring neither their other files nor what they depend on.
 	Files Files `yaml:"files"`

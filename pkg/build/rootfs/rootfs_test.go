@@ -15,6 +15,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -83,6 +84,34 @@ func TestBuildTwice(t *testing.T) {
 	checkTree(t, root)
 	checkVerity(t, root)
 	checkManifest(t, root.Manifest)
+	for _, target := range target.All {
+		checkRecipe(t, c, target)
+	}
+}
+
+// checkRecipe finds the lines of a target's recipe that are misspelt or outdated. A build only warns of them.
+func checkRecipe(t *testing.T, c *cache.Cache, target target.Target) {
+	t.Helper()
+	recipe, err := LoadRecipe(recipeFiles("../../..", target)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := emptyAssembly(t, recipe)
+	if a.Archive, err = debian.Open(t.Context(), c, target.Debian); err != nil {
+		t.Fatal(err)
+	}
+	err = debian.WithSteadyLists(t.Context(), func() (err error) {
+		if a.packages, err = a.Archive.Resolve(t.Context(), recipe.resolveNames()...); err != nil {
+			return err
+		}
+		return a.unpack(t.Context())
+	}, a.Archive)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if outdated, err := a.prune(); err != nil || len(outdated) > 0 {
+		t.Errorf("the recipe of %s: %q, %v", target.Name, outdated, err)
+	}
 }
 
 func checkTree(t *testing.T, r *Root) {

@@ -91,37 +91,6 @@ func (a *assembly) unpack(ctx context.Context) (err error) {
 	return a.Archive.Unpack(ctx, a.root.Name(), a.debs)
 }
 
-// remove deletes what the recipe says. A pattern that matches nothing is an
-// error: it is outdated, or misspelt and leaves behind what it meant.
-func (a *assembly) remove(context.Context) error {
-	for _, pattern := range a.recipe.Remove {
-		found, err := fs.Glob(a.root.FS(), pattern)
-		if err != nil {
-			return fmt.Errorf("%s: %w", pattern, err)
-		}
-		if _, err := a.root.Lstat(pattern); err == nil && len(found) == 0 {
-			found = []string{pattern} // a link whose target is gone, which Glob does not see
-		}
-		if len(found) == 0 {
-			return fmt.Errorf("remove: nothing matches %s", pattern)
-		}
-		for _, p := range found {
-			if slices.Contains(a.recipe.Keep, p) {
-				continue
-			}
-			if err := a.root.RemoveAll(p); err != nil {
-				return err
-			}
-		}
-	}
-	for _, p := range a.recipe.Keep {
-		if _, err := a.root.Stat(p); err != nil {
-			return fmt.Errorf("keep: %w", err)
-		}
-	}
-	return nil
-}
-
 const (
 	certificateDir    = "usr/share/ca-certificates"
 	certificateBundle = "etc/ssl/certs/ca-certificates.crt"
