@@ -2,6 +2,7 @@ package drivers
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,6 +14,8 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/disk"
+	"github.com/cairn-os/cairn/pkg/build/initramfs"
 	"github.com/cairn-os/cairn/pkg/build/kernel"
 	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/linux/module"
@@ -151,5 +154,26 @@ func TestRealRecipe(t *testing.T) {
 	}
 	if unused := slices.Concat(patterns, names); len(unused) > 0 {
 		t.Errorf("no kernel has a module for %v", unused)
+	}
+	checkMicrocode(t, c)
+}
+
+// checkMicrocode finds the patterns of images/amd64/disk.yaml that fit no file. A build only warns of them.
+func checkMicrocode(t *testing.T, c *cache.Cache) {
+	t.Helper()
+	recipe, err := disk.ReadRecipe("../../../images/amd64/disk.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive, err := debian.Open(t.Context(), c, target.AMD64.Debian)
+	if err != nil {
+		t.Fatal(err)
+	}
+	tree, _, err := archive.Tree(t.Context(), recipe.Microcode.Packages...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if unmatched, err := initramfs.Microcode(tree, recipe.Microcode.Files, io.Discard); err != nil || len(unmatched) > 0 {
+		t.Errorf("no microcode matches %v: %v", unmatched, err)
 	}
 }

@@ -173,14 +173,18 @@ func (b *Builder) initramfs(ctx context.Context, recipe disk.Recipe, p *parts) (
 		maps.Copy(updates, p.drivers.Microcode)
 	}
 	k.String(microcode, fmt.Sprint(updates), p.drivers.Initramfs) // the trees are named by their inputs
-	dir, err := b.cache.Get(ctx, k, func(_ context.Context, dir string) error {
+	dir, err := b.cache.Get(ctx, k, func(ctx context.Context, dir string) error {
 		f, err := os.Create(filepath.Join(dir, "initramfs.img"))
 		if err != nil {
 			return err
 		}
 		defer f.Close()
-		if err := initramfs.Microcode(microcode, updates, f); err != nil {
+		unmatched, err := initramfs.Microcode(microcode, updates, f)
+		if err != nil {
 			return err
+		}
+		for _, pattern := range unmatched {
+			progress.FromContext(ctx).Note("warning: disk.yaml: Debian has no microcode that matches " + pattern)
 		}
 		if err := initramfs.Build(init, p.drivers.Initramfs, f); err != nil {
 			return err

@@ -38,29 +38,36 @@ func Build(initBinary, tree string, w io.Writer) error {
 }
 
 // Microcode writes the archive with updates for processors, which must stand before the one of Build. files maps a vendor, such as
-// GenuineIntel, to patterns of its files below tree. A pattern without a file is an error. The format is that of Linux's
-// Documentation/arch/x86/microcode.rst.
-func Microcode(tree string, files map[string][]string, w io.Writer) error {
+// GenuineIntel, to patterns of its files below tree. The format is that of Linux's Documentation/arch/x86/microcode.rst.
+//
+// It returns the patterns without a file: a vendor may withdraw a processor's update. A vendor without any file is an error.
+func Microcode(tree string, files map[string][]string, w io.Writer) (unmatched []string, err error) {
 	var all []cpio.Record
 	for _, vendor := range slices.Sorted(maps.Keys(files)) {
 		var joined []byte
 		for _, pattern := range files[vendor] {
 			paths, err := filepath.Glob(filepath.Join(tree, pattern))
-			if err != nil || len(paths) == 0 {
-				return fmt.Errorf("microcode: no file matches %s", pattern)
+			if err != nil {
+				return nil, fmt.Errorf("microcode: %s: %w", pattern, err)
+			}
+			if len(paths) == 0 {
+				unmatched = append(unmatched, pattern)
 			}
 			for _, path := range paths {
 				data, err := os.ReadFile(path)
 				if err != nil {
-					return err
+					return nil, err
 				}
 				joined = append(joined, data...)
 			}
 		}
+		if len(joined) == 0 {
+			return nil, fmt.Errorf("microcode of %s: no file matches %v", vendor, files[vendor])
+		}
 		// Without its folders the kernel does not unpack the file, so it takes no memory.
 		all = append(all, cpio.StaticFile("kernel/x86/microcode/"+vendor+".bin", string(joined), 0o644))
 	}
-	return archive(w, all)
+	return unmatched, archive(w, all)
 }
 
 // treeRecords returns the folders and files below tree.

@@ -101,3 +101,20 @@ func TestBuildWithoutProgram(t *testing.T) {
 		t.Error("Build of an absent program succeeds")
 	}
 }
+
+func TestMicrocode(t *testing.T) {
+	tree := t.TempDir()
+	if err := os.WriteFile(filepath.Join(tree, "06-be-00"), []byte("an update"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	unmatched, err := Microcode(tree, map[string][]string{"GenuineIntel": {"06-37-*", "06-be-*"}}, &out)
+	if err != nil || !cmp.Equal(unmatched, []string{"06-37-*"}) || !bytes.Contains(out.Bytes(), []byte("an update")) {
+		t.Errorf("with one update withdrawn: Microcode = %q, %v; want the other update, and 06-37-* unmatched", unmatched, err)
+	}
+	for _, patterns := range [][]string{{"06-37-*"}, {"06-be-*", "06-["}} {
+		if _, err := Microcode(tree, map[string][]string{"GenuineIntel": patterns}, io.Discard); err == nil {
+			t.Errorf("Microcode(%q) succeeds; want an error", patterns)
+		}
+	}
+}
