@@ -95,7 +95,8 @@ func (s Spec) writeCommandLine(path string) error {
 
 // writeESP writes the FAT file system in which UEFI looks for shim and GRUB. Its files have the date epoch.
 func writeESP(path string, g grub.Images, epoch time.Time) (err error) {
-	const size = 4 << 20
+	files := g.AllFiles()
+	size := espSize(files)
 	restore, err := disk.SetEpoch(epoch)
 	if err != nil {
 		return err
@@ -116,11 +117,19 @@ func writeESP(path string, g grub.Images, epoch time.Time) (err error) {
 	if err := imagefile.WriteFile(fs, loader.CertificateFile, g.Certificate); err != nil { // first, so that shim's screen offers it
 		return err
 	}
-	files := g.AllFiles()
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		if err := imagefile.WriteFile(fs, name, files[name]); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// espSize returns the size in bytes of a file system for files: whole MiB, with at least one to spare. shim and GRUB grow in updates.
+func espSize(files map[string][]byte) int64 {
+	var sum int64
+	for _, data := range files {
+		sum += int64(len(data))
+	}
+	return (sum>>20 + 2) << 20
 }

@@ -33,3 +33,13 @@ func TestESPDependsOnTheEpoch(t *testing.T) {
 		t.Error("two epochs give the same file system, so the epoch does not date its files")
 	}
 }
+
+func TestESPGrowsWithItsFiles(t *testing.T) {
+	for _, size := range []int{1 << 20, 2 << 20} {
+		file := bytes.Repeat([]byte("x"), size)
+		images := grub.Images{EFI: file, EFIPath: loader.GRUBFile, Shim: file, MokManager: file, Certificate: []byte("der")}
+		if err := writeESP(filepath.Join(t.TempDir(), "efi.img"), images, time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)); err != nil {
+			t.Errorf("with three files of %d bytes: %v", size, err)
+		}
+	}
+}
