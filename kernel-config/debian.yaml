@@ -2,6 +2,8 @@
 #
 # Each option that a *.config file switches on must be on in Debian's kernel too, built in or as a module. So must each
 # option under "required". Otherwise the build fails, unless the option is listed under "differences".
+# Of an option in a *.config file that the kernel does not know at all, the build only warns: an update of Linux can drop
+# or rename one. TestRealRecipe of pkg/build/drivers fails on it.
 # images/drivers.yaml says which modules go into an image.
 
 # Options that the small kernel does without, by who needs them. Their modules belong into the base set.

@@ -143,6 +143,9 @@ func TestRealRecipe(t *testing.T) {
 			t.Error(err)
 			continue
 		}
+		for _, line := range k.Outdated {
+			t.Errorf("Linux %s: %s", k.Version, line)
+		}
 		index, err := module.ReadIndex(k.ModulesDir)
 		if err != nil {
 			t.Fatal(err)

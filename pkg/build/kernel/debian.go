@@ -59,7 +59,7 @@ func fromDebian(ctx context.Context, c *cache.Cache, o Options, options []Option
 	if err != nil {
 		return Kernel{}, err
 	}
-	if k.Arguments, err = needs.check(options, string(config), o.Target, o.Kind); err != nil {
+	if k.Arguments, k.Outdated, err = needs.check(options, string(config), o.Target, o.Kind); err != nil {
 		return Kernel{}, fmt.Errorf("version %s lacks what Cairn needs. If Cairn works without an option, add it to the differences in kernel-config/%s:\n%w", k.Version, needsFile, err)
 	}
 	k.Extra, err = ownModules(ctx, c, o, k)

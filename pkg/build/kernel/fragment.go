@@ -1,10 +1,13 @@
 package kernel
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -96,29 +99,72 @@ func merged(options []Option) string {
 	return b.String()
 }
 
-// Lost compares what options ask for with config, the text of a .config that
-// kconfig made of them, and returns one error that names every difference.
-// kconfig itself drops in silence what does not exist or lacks a dependency.
-func Lost(options []Option, config string) error {
-	got := parseConfig(config)
-	var problems []error
+// change is an option to which kconfig has given another value. It drops in silence what does not exist or lacks a dependency.
+type change struct {
+	Option
+	got string
+}
+
+func (c change) String() string {
+	return fmt.Sprintf("%s: %s=%s became %s", c.Pos, c.Name, c.Value, c.got)
+}
+
+// changes compares what options ask for with config, the text of a .config that kconfig made of them.
+func changes(options []Option, config string) (all []change) {
+	values := parseConfig(config)
 	for _, o := range options {
-		value, ok := got[o.Name]
-		if !ok {
-			value = "n"
+		if got := cmp.Or(values[o.Name], "n"); got != o.Value {
+			all = append(all, change{o, got})
 		}
-		if value != o.Value {
-			problems = append(problems, fmt.Errorf("%s: %s=%s became %s", o.Pos, o.Name, o.Value, value))
+	}
+	return all
+}
+
+// lost returns one error that names every change by which a kernel of the source lacks something. An update of Linux can cause
+// two others, which lose nothing: it drops an option, or it makes another option select this one.
+func lost(all []change, source fs.FS) error {
+	defined, err := definedOptions(source)
+	if err != nil {
+		return err
+	}
+	var problems []error
+	for _, c := range all {
+		selected := c.got == "y" || c.got == "m" && c.Value == "n"
+		if defined[c.Name] && !selected {
+			problems = append(problems, errors.New(c.String()))
 		}
 	}
 	return errors.Join(problems...)
 }
 
-// parseConfig returns the options that are set in the text of a .config.
+// definition matches the line of a Kconfig file that begins an option.
+var definition = regexp.MustCompile(`(?m)^\s*(?:menu)?config\s+(\w+)`)
+
+// definedOptions returns the options that a source tree of Linux has.
+func definedOptions(source fs.FS) (map[string]bool, error) {
+	defined := map[string]bool{}
+	err := fs.WalkDir(source, ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || !d.Type().IsRegular() || !strings.HasPrefix(d.Name(), "Kconfig") {
+			return err
+		}
+		text, err := fs.ReadFile(source, name)
+		for _, match := range definition.FindAllSubmatch(text, -1) {
+			defined["CONFIG_"+string(match[1])] = true
+		}
+		return err
+	})
+	return defined, err
+}
+
+// parseConfig returns the values of the options in the text of a .config. One that "is not set" has the value n.
 func parseConfig(config string) map[string]string {
 	values := map[string]string{}
 	for line := range strings.Lines(config) {
-		name, value, ok := strings.Cut(strings.TrimSpace(line), "=")
+		line = strings.TrimSpace(line)
+		if comment, ok := strings.CutSuffix(line, " is not set"); ok {
+			line = strings.TrimPrefix(comment, "# ") + "=n"
+		}
+		name, value, ok := strings.Cut(line, "=")
 		if ok && strings.HasPrefix(name, "CONFIG_") {
 			values[name] = value
 		}

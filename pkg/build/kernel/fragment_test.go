@@ -1,10 +1,12 @@
 package kernel
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -92,24 +94,40 @@ func TestRealFragments(t *testing.T) {
 }
 
 func TestLost(t *testing.T) {
-	options := []Option{
-		{Name: "CONFIG_KEPT", Value: "y", Pos: "a:1"},
-		{Name: "CONFIG_OFF", Value: "n", Pos: "a:2"},
-		{Name: "CONFIG_ABSENT_AND_OFF", Value: "n", Pos: "a:3"},
-		{Name: "CONFIG_STRING", Value: `"x"`, Pos: "a:4"},
+	source := fstest.MapFS{
+		"Kconfig":          {Data: []byte("config A\n\tbool\n")},
+		"fs/Kconfig.debug": {Data: []byte("if A\nmenuconfig B\n\ttristate\nendif\n")},
+		"README":           {Data: []byte("config GONE\n")},
 	}
-	config := "CONFIG_KEPT=y\n# CONFIG_OFF is not set\nCONFIG_STRING=\"x\"\n"
-	if err := Lost(options, config); err != nil {
-		t.Errorf("Lost = %v; want nil", err)
-	}
-	options = append(options,
-		Option{Name: "CONFIG_DROPPED", Value: "y", Pos: "b:1"},
-		Option{Name: "CONFIG_MODULE", Value: "y", Pos: "b:2"},
-		Option{Name: "CONFIG_FORCED", Value: "n", Pos: "b:3"})
-	err := Lost(options, config+"CONFIG_MODULE=m\nCONFIG_FORCED=y\n")
-	want := "b:1: CONFIG_DROPPED=y became n\nb:2: CONFIG_MODULE=y became m\nb:3: CONFIG_FORCED=n became y"
-	if err == nil || err.Error() != want {
-		t.Errorf("Lost = %v; want\n%s", err, want)
+	for _, tt := range []struct {
+		asked, config, change string
+		lost                  bool
+	}{
+		{"CONFIG_A=y", "CONFIG_A=y", "", false},
+		{`CONFIG_A="x"`, `CONFIG_A="x"`, "", false},
+		{"CONFIG_A=n", "# CONFIG_A is not set", "", false},
+		{"CONFIG_A=n", "", "", false},
+		{"CONFIG_GONE=y", "", "n", false},
+		{"CONFIG_A=n", "CONFIG_A=y", "y", false},
+		{"CONFIG_B=n", "CONFIG_B=m", "m", false},
+		{"CONFIG_B=m", "CONFIG_B=y", "y", false},
+		{"CONFIG_A=y", "", "n", true},
+		{"CONFIG_B=m", "# CONFIG_B is not set", "n", true},
+		{"CONFIG_B=y", "CONFIG_B=m", "m", true},
+		{"CONFIG_A=64", "CONFIG_A=8", "8", true},
+	} {
+		options, err := parseFragment("a", tt.asked+" # why\n")
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := "[]"
+		if tt.change != "" {
+			want = "[a:1: " + tt.asked + " became " + tt.change + "]"
+		}
+		all := changes(options, tt.config)
+		if err := lost(all, source); fmt.Sprint(all) != want || (err != nil) != tt.lost {
+			t.Errorf("%s and %q: changes = %v, lost = %v; want %s, and a loss: %t", tt.asked, tt.config, all, err, want, tt.lost)
+		}
 	}
 }
 
@@ -141,8 +159,8 @@ func TestBuiltKernelKeptFragments(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := Lost(options, string(config)); err != nil {
-			t.Errorf("%s:\n%v", filepath.Dir(path), err)
+		if all := changes(options, string(config)); len(all) > 0 {
+			t.Errorf("%s: %v", filepath.Dir(path), all)
 		}
 		checked++
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/build/progress"
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
@@ -62,10 +63,12 @@ type Kernel struct {
 	// Arguments go on its command line. They choose what the small kernel has compiled in.
 	Arguments []string
 	Packages  []debian.Package // that it comes from
+	// Outdated names the lines of the fragments that the kernel does not follow, in a way that an update of Linux can cause.
+	Outdated []string
 }
 
 // Build returns the kernel, from the cache when its inputs are as they were. It is an error if the kernel lacks an
-// option of kernel-config.
+// option of kernel-config that its version of Linux has. Build warns of what is Outdated.
 func Build(ctx context.Context, c *cache.Cache, o Options) (k Kernel, err error) {
 	options, err := Fragments(o.Fragments, o.Target)
 	switch {
@@ -77,6 +80,9 @@ func Build(ctx context.Context, c *cache.Cache, o Options) (k Kernel, err error)
 	}
 	if err != nil {
 		return Kernel{}, fmt.Errorf("kernel %s for %s: %w", o.Kind, o.Target.Name, err)
+	}
+	for _, line := range k.Outdated {
+		progress.FromContext(ctx).Note(fmt.Sprintf("warning: Linux %s: kernel-config/%s", k.Version, line))
 	}
 	return k, nil
 }

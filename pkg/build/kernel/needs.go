@@ -48,7 +48,11 @@ func (d difference) appliesTo(t target.Target, kind Kind) bool {
 // check compares config, the text of a kernel's .config, with the options of the fragments and the required ones. An
 // option that they switch on may be built in or a module. It returns the arguments that make up for the differences, and
 // one error that names every option that is missing.
-func (n *needs) check(options []Option, config string, t target.Target, kind Kind) (arguments []string, err error) {
+//
+// An option of the fragments that config does not even mention is only outdated: Linux has dropped or renamed it. kconfig also
+// leaves out an option whose dependency is off, but the fragments name that dependency too. The required options come without
+// their dependencies, so they must be there.
+func (n *needs) check(options []Option, config string, t target.Target, kind Kind) (arguments, outdated []string, err error) {
 	options = slices.Clone(options)
 	for _, who := range slices.Sorted(maps.Keys(n.Required)) {
 		for _, name := range n.Required[who] {
@@ -68,11 +72,16 @@ func (n *needs) check(options []Option, config string, t target.Target, kind Kin
 	has := parseConfig(config)
 	var missing []error
 	for _, o := range options {
-		if isOn(o.Value) && !isOn(has[o.Name]) {
+		value, known := has[o.Name]
+		switch {
+		case !isOn(o.Value) || isOn(value):
+		case !known && o.Pos != needsFile:
+			outdated = append(outdated, fmt.Sprintf("%s: %s is unknown: misspelt, renamed or dropped", o.Pos, o.Name))
+		default:
 			missing = append(missing, fmt.Errorf("%s: %s (%s)", o.Pos, o.Name, o.Reason))
 		}
 	}
-	return arguments, errors.Join(missing...)
+	return arguments, outdated, errors.Join(missing...)
 }
 
 func isOn(value string) bool { return value == "y" || value == "m" }

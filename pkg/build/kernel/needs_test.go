@@ -43,19 +43,24 @@ differences:
 		target       target.Target
 		kind         Kind
 		missing      string
+		outdated     []string
 	}{
-		{"built in or a module", "CONFIG_EXT4=m\nCONFIG_NFS=y\nCONFIG_BTF=y\nCONFIG_HPET=y\nCONFIG_CPUS=8192\n", target.AMD64, Debian, ""},
-		{"lacking", "# CONFIG_EXT4 is not set\n", target.AMD64, Debian, "a:1: CONFIG_EXT4 (data)\na:2: CONFIG_NFS (volumes)\ndebian.yaml: CONFIG_BTF (Cilium)"},
-		{"one target may differ", "CONFIG_NFS=m\n", target.ARMv7, Debian, "a:1: CONFIG_EXT4 (data)"},
-		{"one kind may differ", "CONFIG_NFS=m\n", target.AMD64, Backports, "debian.yaml: CONFIG_BTF (Cilium)"},
+		{"built in or a module", "CONFIG_EXT4=m\nCONFIG_NFS=y\nCONFIG_BTF=y\nCONFIG_HPET=y\nCONFIG_CPUS=8192\n", target.AMD64, Debian, "", nil},
+		{"lacking", "# CONFIG_EXT4 is not set\n# CONFIG_NFS is not set\n", target.AMD64, Debian, "a:1: CONFIG_EXT4 (data)\na:2: CONFIG_NFS (volumes)\ndebian.yaml: CONFIG_BTF (Cilium)", nil},
+		{"one target may differ", "# CONFIG_EXT4 is not set\nCONFIG_NFS=m\n", target.ARMv7, Debian, "a:1: CONFIG_EXT4 (data)", nil},
+		{"one kind may differ", "CONFIG_NFS=m\n", target.AMD64, Backports, "debian.yaml: CONFIG_BTF (Cilium)", nil},
+		{"dropped by Linux", "CONFIG_EXT4=y\nCONFIG_BTF=y\n", target.AMD64, Debian, "", []string{"a:2: CONFIG_NFS is unknown: misspelt, renamed or dropped"}},
 	} {
-		arguments, err := n.check(options, tt.config, tt.target, tt.kind)
+		arguments, outdated, err := n.check(options, tt.config, tt.target, tt.kind)
 		missing := ""
 		if err != nil {
 			missing = err.Error()
 		}
 		if missing != tt.missing {
 			t.Errorf("%s: missing %q; want %q", tt.name, missing, tt.missing)
+		}
+		if diff := cmp.Diff(tt.outdated, outdated); diff != "" {
+			t.Errorf("%s: outdated (-want +got):\n%s", tt.name, diff)
 		}
 		if diff := cmp.Diff([]string{"oops=panic"}, arguments); diff != "" {
 			t.Errorf("%s: arguments (-want +got):\n%s", tt.name, diff)

@@ -60,7 +60,15 @@ func compileSmall(ctx context.Context, archive *debian.Archive, c *cache.Cache, 
 	if err != nil {
 		return Kernel{}, err
 	}
-	return open(dir, []debian.Package{source})
+	k, err := open(dir, []debian.Package{source})
+	if err != nil {
+		return Kernel{}, err
+	}
+	config, err := os.ReadFile(k.Config)
+	for _, c := range changes(options, string(config)) {
+		k.Outdated = append(k.Outdated, c.String())
+	}
+	return k, err
 }
 
 func findPackage(pkgs []debian.Package, name string) (debian.Package, error) {
@@ -147,7 +155,7 @@ func (b *builder) addModules() error {
 }
 
 // configure makes .config from nothing but the options, and insists that
-// kconfig kept every one of them.
+// kconfig lost none of them.
 func (b *builder) configure(ctx context.Context) (err error) {
 	step := progress.FromContext(ctx).Start(fmt.Sprintf("kernel: configure %d options", len(b.options)))
 	defer step.Done(&err)
@@ -164,7 +172,7 @@ func (b *builder) configure(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := Lost(b.options, string(config)); err != nil {
+	if err := lost(changes(b.options, string(config)), os.DirFS(b.src)); err != nil {
 		return fmt.Errorf("kconfig does not keep the fragments:\n%w", err)
 	}
 	return os.WriteFile(filepath.Join(b.out, "config"), config, 0o644)
