@@ -14,7 +14,7 @@ const Path = "/usr/lib/cairn/release.json"
 
 // Version is the version of this source tree. A release's build sets it to the
 // released version by the linker's -X.
-var Version = "0.1.0"
+var Version = "0.2.0-dev"
 
 // Target returns the name that releases have for the architecture of the running program: amd64, arm64 or armv7.
 func Target() string {
