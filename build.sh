@@ -16,7 +16,7 @@ usage() {
 	  dist [TARGET]   a whole release: out/release/, and all downloads with checksums in out/dist/
 	  cairnctl [ARGS] compile out/cairnctl for this machine, and run it
 	  run             build the image and boot it; see ./build.sh run --help
-	  test [LANE]     run the tests: unit, native, vm, or all of these; --help has more lanes
+	  test [SET]      run the tests that each change must pass, or the set long or release
 	  bench NAME      measure beside the peer: store, cluster, upgrade
 	Try:
 	  ./build.sh run --check     build, boot in QEMU, run a pod, fetch its page

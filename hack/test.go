@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
+	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
@@ -16,76 +18,107 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
+const testHelp = `Run one of the three sets of tests. All need root.
+
+  gate     what each change must pass, and the default: the linter, all unit tests, clusters in namespaces, and an upgrade and a
+           rollback of the real image in QEMU
+  long     all other tests in namespaces; disks, firmware, TPM, installation and netboot in QEMU; a boot of arm64; samples of
+           chaos and of power cuts
+  release  Kubernetes' conformance tests, all of chaos and of the power cuts, ARM, and other projects' programs
+
+long and release take hours, so run them in shards. With CI set, a test fails if this machine cannot run its lane.`
+
 func testCommand() *cobra.Command {
-	var run string
+	var choice lane.Choice
+	var list bool
 	cmd := &cobra.Command{
-		Use:   "test [all|unit|native|vm|chaos|sweep|conformance|arm64|armv7|mixed|govulncheck]",
-		Short: "Run the tests: one lane, or what every change must pass",
-		Long: "Run the tests: one lane, or unit, native, vm and arm64 without most of the tests that take minutes. Those run with\n" +
-			"\"all\", and when the change at hand touches what they test. A change is what differs from the branch that the current\n" +
-			"one follows. Every run upgrades, rolls back, installs, starts from the network and enforces a NetworkPolicy in QEMU.\n\n" +
-			"  unit    values, formats, state machines, fuzz seeds; staticcheck, vet and the race detector\n" +
-			"  native  machines in namespaces of this one; needs root\n" +
-			"  vm      the real image in QEMU; minutes, tens of minutes without KVM\n" +
-			"  all     these three with all of their tests: hours\n" +
-			"  chaos   the store of three nodes under faults, judged by porcupine; needs root, 40 to 60 minutes.\n" +
-			"          CAIRN_CHAOS_SEED=N and CAIRN_CHAOS_RUNS=N repeat a run; the unit lane runs it briefly\n" +
-			"  sweep   power cuts at every moment of an upgrade, judged by the boot selector's rules, and more than a\n" +
-			"          hundred of them booted in QEMU; CAIRN_RECORDING=DIR keeps what was recorded, and uses it again.\n" +
-			"          \"all\" runs a sample\n" +
-			"  conformance  Kubernetes' conformance tests and its tests of NetworkPolicies, on two machines in namespaces; needs\n" +
-			"          root, an hour. Results go to out/conformance/. --run TestConformance/kubernetes or TestConformance/policies\n" +
-			"          chooses one of the two, and CAIRN_FOCUS=PATTERN some of its tests\n" +
-			"  arm64, armv7  that image in QEMU: boot, upgrade, roll-back, pulled plugs, Wi-Fi, the store, the Raspberry Pi.\n" +
-			"          About two hours for arm64, and more than three for armv7.\n" +
-			"          A run without a lane boots arm64 once, and tests more of it when images, kernel-config or pkg/build changed.\n" +
-			"          The first run on a slow machine skips it\n" +
-			"  mixed   a cluster of all three architectures forms and upgrades\n" +
-			"  govulncheck  known vulnerabilities in the Go code of the image; needs Go's vulnerability database,\n" +
-			"          or the URL of a copy in CAIRN_VULNDB",
-		Example: "  ./build.sh test\n  ./build.sh test unit\n  ./build.sh test all --run TestVMUpgrade\n" +
-			"  CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run TestCluster",
+		Use:   "test [gate|long|release]",
+		Short: "Run the tests: what each change must pass, or one of the two longer sets",
+		Long:  testHelp,
+		Example: "  ./build.sh test\n  ./build.sh test --lane unit\n  ./build.sh test long --shard 3/22\n  ./build.sh test release --list\n" +
+			"  ./build.sh test --run TestNativeMembers",
 		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
-		ValidArgs: slices.Concat([]string{"all"}, lane.Names, lane.Apart),
+		ValidArgs: []string{string(lane.GateSet), string(lane.LongSet), string(lane.ReleaseSet)},
 		RunE: func(cmd *cobra.Command, args []string) error {
-			ctx := cmd.Context()
-			b, err := image.New(ctx, image.Options{})
+			if len(args) > 0 {
+				choice.Set = lane.Set(args[0])
+			}
+			all, err := lane.Find(os.DirFS("."))
 			if err != nil {
 				return err
 			}
-			o := lane.Options{Lanes: args, Run: run, Output: cmd.OutOrStdout(), Tags: binaries.Tags, Programs: binaries.Packages()}
-			switch strings.Join(args, "") {
-			case "":
-				o.Lanes = lane.Default
-			case "all":
-				o.Lanes, o.Long = lane.Names, true
-			case "arm64", "armv7":
-				o.Long = true
-			}
-			if o.StoreEnv, err = b.StoreEnv(ctx); err != nil {
+			tests, err := choice.Of(all)
+			if err != nil {
 				return err
 			}
-			if o.Images, err = filepath.Abs(filepath.Dir(b.Dir())); err != nil {
+			if list {
+				return listTests(cmd.OutOrStdout(), tests)
+			}
+			o, err := laneOptions(cmd, choice)
+			if err != nil {
 				return err
 			}
-			o.Build = func(ctx context.Context, t target.Target) error {
-				// A run without a lane tests a sample of arm64. The lane arm64 tests the image as it is released.
-				b, err := image.New(ctx, image.Options{Target: t, Quick: len(args) == 0 && t == target.ARM64})
-				if err != nil {
-					return err
-				}
-				_, err = b.Image(ctx, false)
-				return err
-			}
-			if slices.ContainsFunc(o.Lanes, lane.StartsQEMU) {
-				if err := vm.Install(ctx); err != nil {
-					return err
-				}
-			}
-			return lane.Run(ctx, o)
+			return lane.Run(cmd.Context(), tests, o)
 		},
 	}
-	cmd.Flags().StringVar(&run, "run", "", "only tests that match this pattern, as in go test -run")
+	f := cmd.Flags()
+	f.Var(&choice.Shard, "shard", "only part I of N parts of about the same length")
+	f.StringVar((*string)(&choice.Lane), "lane", "", fmt.Sprintf("only one of the lanes %v", lane.Lanes))
+	f.StringVar(&choice.Run, "run", "", "only tests that match this pattern, as in go test -run; of all sets unless you name one")
+	f.BoolVar(&list, "list", false, "print the tests with their sets, lanes and minutes, and run nothing")
 	cmd.SetOut(os.Stdout)
+	cmd.AddCommand(&cobra.Command{
+		Use:     "govulncheck",
+		Short:   "Look for known vulnerabilities in the Go code of the image",
+		Long:    "Look for known vulnerabilities in the Go code of the image. This needs Go's vulnerability database, or the URL of a copy in CAIRN_VULNDB.",
+		Example: "  ./build.sh test govulncheck",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			o, err := laneOptions(cmd, lane.Choice{})
+			if err != nil {
+				return err
+			}
+			return lane.CheckVulnerabilities(cmd.Context(), binaries.Packages(), o)
+		},
+	})
 	return cmd
+}
+
+// laneOptions connects package lane with the build.
+func laneOptions(cmd *cobra.Command, choice lane.Choice) (lane.Options, error) {
+	b, err := image.New(cmd.Context(), image.Options{})
+	if err != nil {
+		return lane.Options{}, err
+	}
+	storeEnv, errStore := b.StoreEnv(cmd.Context())
+	images, errImages := filepath.Abs(filepath.Dir(b.Dir()))
+	return lane.Options{
+		Choice: choice, Images: images, Output: cmd.OutOrStdout(), Tags: binaries.Tags, StoreEnv: storeEnv,
+		Build: buildImage, InstallQEMU: vm.Install, MustRun: os.Getenv("CI") != "",
+	}, errors.Join(errStore, errImages)
+}
+
+func buildImage(ctx context.Context, t target.Target) error {
+	b, err := image.New(ctx, image.Options{Target: t})
+	if err != nil {
+		return err
+	}
+	_, err = b.Image(ctx, false)
+	return err
+}
+
+func listTests(out io.Writer, tests []lane.Test) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(w, "SET\tLANE\tMINUTES\tPACKAGE\tTEST")
+	for _, t := range tests {
+		minutes := "-"
+		if t.Minutes > 0 {
+			minutes = fmt.Sprint(t.Minutes)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.Set, t.Lane, minutes, t.Package, t.Name)
+	}
+	if sum := lane.Sum(tests); sum > 0 {
+		fmt.Fprintf(w, "%d tests, about %d minutes on two cores without KVM\n", len(tests), sum)
+	}
+	return w.Flush()
 }

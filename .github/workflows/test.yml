@@ -17,15 +17,11 @@ concurrency:
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0
           persist-credentials: false
-      - name: Follow the base branch, so that the long tests of what changed run too
-        if: github.event_name == 'pull_request'
-        run: git switch --create pull-request && git branch --set-upstream-to "origin/$GITHUB_BASE_REF"
       - uses: mamba-org/setup-micromamba@v2 # the tests get Traefik from conda-forge
         with:
           init-shell: none

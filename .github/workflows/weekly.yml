@@ -1,4 +1,4 @@
-# The lanes that take hours. GitHub ends a job on its own runners after six hours. If a lane needs more, set the variable
+# The set "release". GitHub ends a job on its own runners after six hours. If a shard needs more, set the variable
 # LONG_RUNNER to the label of a runner of your own, with Docker and sudo.
 name: weekly
 
@@ -11,11 +11,11 @@ permissions:
   contents: read
 
 jobs:
-  lane:
+  release:
     strategy:
       fail-fast: false
       matrix:
-        lane: [all, conformance, chaos, sweep, arm64, armv7, mixed]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9]
     runs-on: ${{ vars.LONG_RUNNER || 'ubuntu-24.04' }}
     timeout-minutes: 720
     steps:
@@ -26,12 +26,13 @@ jobs:
         with:
           init-shell: none
       - run: .github/scripts/free-disk.sh
-      - run: .github/scripts/in-debian.sh ./build.sh test ${{ matrix.lane }}
+      - run: .github/scripts/in-debian.sh ./build.sh test release --shard ${{ matrix.shard }}/${{ strategy.job-total }}
       - uses: actions/upload-artifact@v7
-        if: ${{ !cancelled() && matrix.lane == 'conformance' }}
+        if: ${{ !cancelled() }}
         with:
           name: conformance
           path: out/conformance/
+          if-no-files-found: ignore # only one shard has them
 
   reproducible:
     runs-on: ${{ vars.LONG_RUNNER || 'ubuntu-24.04' }}

@@ -1,29 +1,24 @@
 package lane
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
-// command is one program of a lane.
+// command is one program of a run.
 type command struct {
-	lane, name string
-	argv, env  []string
-	test       bool // its output is that of go test -json
-	background bool // it has no deadline to meet, and takes the processor time that the others leave over
-	// judge, if it is set, decides by the standard output of a program that succeeded whether the command has passed.
-	judge func(output string, report io.Writer) error
+	name      string
+	argv, env []string
+	lane      Lane   // of its tests; empty unless it is go test
+	marked    []Test // those that it must run
 }
 
 // storePackages need cgo, so they are tested by commands of their own.
@@ -56,126 +51,126 @@ var raceFlags = []string{
 // sizeSpecializedMallocEnabled).
 var raceEnv = []string{"CGO_ENABLED=1", "GOEXPERIMENT=nosizespecializedmalloc"}
 
-// lanePackages hold the tests of the lanes that start machines.
-var lanePackages = map[string][]string{
-	"native":      {"./hack/nodens/...", "./hack/bench/clusterbench/...", "./hack/runner/..."},
-	"vm":          {"./pkg/build/grub/...", "./hack/vm/...", "./hack/runner/..."},
-	"sweep":       {"./hack/runner/..."},
-	"conformance": {"./hack/runner/..."},
-	"arm64":       {"./hack/runner/..."},
-	"armv7":       {"./hack/runner/..."},
-	"mixed":       {"./hack/runner/..."},
-}
-
-// storeLanes hold the tests of the lanes apart that are the store's.
-var storeLanes = map[string][]string{
-	"chaos": {"./hack/store/chaos/...", "./hack/store/powerloss/..."},
-}
-
 // noCgo is the environment of everything but the store and the race detector.
 var noCgo = []string{"CGO_ENABLED=0"}
 
-func commands(ctx context.Context, lane string, o Options) ([]command, error) {
-	if lane == "govulncheck" {
-		return vulnerabilityCheck(o)
+// profile is a way to compile tests.
+type profile string
+
+const (
+	plain     profile = "test"
+	race      profile = "test with the race detector"
+	store     profile = "test the store"
+	raceStore profile = "test the store with the race detector"
+)
+
+// profileOf returns how a package's tests are compiled. Without cgo most of the store would compile to nothing, and look as if it
+// had passed.
+func profileOf(pkg string) profile {
+	switch {
+	case matches(pkg, racedStore):
+		return raceStore
+	case matches(pkg, storePackages):
+		return store
+	case matches(pkg, raced):
+		return race
 	}
-	if packages, ok := storeLanes[lane]; ok {
-		env := append([]string{"CAIRN_POWERCUTS=" + cmp.Or(os.Getenv("CAIRN_POWERCUTS"), "1000")}, o.StoreEnv...)
-		return []command{goTest(lane, o, env, "-p=1", "-timeout=24h", packages)}, nil
-	}
-	if t, err := target.Named(lane); err == nil { // the lane vm with another image
-		tests := "^TestBoard"
-		if o.Long {
-			tests = "^Test(Board|VM(Firmware|Upgrade|BootFaults|CrashLog|Tang)$)"
-		}
-		o.Run = cmp.Or(o.Run, tests)
-		env := append([]string{Variable + "=vm", imagesVariable + "=" + filepath.Join(o.Images, t.Name)}, noCgo...)
-		return []command{yielding(goTest(lane, o, env, "-p=1", "-timeout=8h", lanePackages[lane]))}, nil
-	}
-	if tests, ok := map[string]string{"sweep": "^TestSweep", "conformance": "^TestConformance", "mixed": "^TestMixed"}[lane]; ok {
-		o.Run = cmp.Or(o.Run, tests) // its package holds the tests of other lanes too
-		return []command{goTest(lane, o, noCgo, "-p=1", "-timeout=6h", lanePackages[lane])}, nil
-	}
-	timeout := "-timeout=80m"
-	if o.Long {
-		timeout = "-timeout=24h" // without KVM, the lane vm takes about ten hours on two cores
-	}
-	if lane == "unit" {
-		return unitCommands(ctx, o, timeout)
-	}
-	c := goTest(lane, o, noCgo, "-p=1", timeout, lanePackages[lane])
-	if lane == "vm" {
-		c = yielding(c)
-	}
-	return []command{c}, nil
+	return plain
 }
 
-// yielding lowers the priority of a command that starts QEMU, because the lane native runs beside it.
-//
-// All machines in namespaces share one cgroup. In a container, or in a session without an autogroup (sched(7)), that cgroup gets as
-// much processor time as one thread of QEMU. Two emulated machines would leave a fifth to a whole cluster, whose servers then lose
-// their leases. At this nice value a thread weighs half: the cluster gets a third beside two machines, and half beside one.
-func yielding(c command) command { return withNice(3, c) }
-
-// inBackground makes a command run beside the others, at the lowest priority.
-func inBackground(c command) command {
-	c.background = true
-	return withNice(lowestPriority, c)
+// matches reports whether a package matches one of the patterns. Both are relative to the source tree, such as "./pkg/store/...".
+func matches(pkg string, patterns []string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		folder, below := strings.CutSuffix(pattern, "/...")
+		return pkg == folder || below && strings.HasPrefix(pkg, folder+"/")
+	})
 }
 
-// withNice adds to the nice value of a command; see nice(1).
-func withNice(value int, c command) command {
-	c.argv = append([]string{"nice", "-n", strconv.Itoa(value)}, c.argv...)
+// goTest returns the command that tests packages, which are among args, in a lane.
+func (p profile) goTest(lane Lane, o Options, args ...string) command {
+	// The linter runs all of vet. The part that go test runs would read all of Kubernetes.
+	c := command{name: fmt.Sprintf("%s: %s", lane, p), lane: lane, argv: []string{"go", "test", "-json", "-vet=off", "-tags", o.Tags}, env: noCgo}
+	if p == store || p == raceStore {
+		c.env = o.StoreEnv
+	}
+	if p == race || p == raceStore {
+		c.argv, c.env = append(c.argv, raceFlags...), slices.Concat(c.env, raceEnv)
+	}
+	c.argv = append(c.argv, args...)
 	return c
 }
 
-// unitCommands check and test each package once. Without cgo most of the store would compile to nothing, and look as if it had passed.
-func unitCommands(ctx context.Context, o Options, timeout string) ([]command, error) {
-	list := exec.CommandContext(ctx, "go", "list", "-tags", o.Tags, "./...")
+// commands returns what a run of tests consists of, in its order.
+func commands(ctx context.Context, tests []Test, o Options) (all []command, err error) {
+	if o.lints() {
+		if all, err = lintCommands(ctx, o); err != nil {
+			return nil, err
+		}
+	}
+	all = append(all, unitCommands(tests, o)...)
+	for _, lane := range Lanes {
+		own := slices.DeleteFunc(slices.Clone(tests), func(t Test) bool { return t.Lane != lane || !t.marked() })
+		for _, pkg := range packagesOf(own) {
+			all = append(all, markedCommand(slices.DeleteFunc(slices.Clone(own), func(t Test) bool { return t.Package != pkg }), o))
+		}
+	}
+	return all, nil
+}
+
+func packagesOf(tests []Test) (packages []string) {
+	for _, t := range tests {
+		packages = append(packages, t.Package)
+	}
+	slices.Sort(packages)
+	return slices.Compact(packages)
+}
+
+// unitCommands run the tests that have no mark. Go's cache skips the packages that are unchanged.
+func unitCommands(tests []Test, o Options) (all []command) {
+	for _, p := range []profile{plain, race, raceStore, store} {
+		packages := packagesOf(slices.DeleteFunc(slices.Clone(tests), func(t Test) bool { return t.marked() || profileOf(t.Package) != p }))
+		if len(packages) > 0 {
+			all = append(all, p.goTest(Unit, o, append([]string{"-p=2", "-timeout=30m", "-run=" + o.Run}, packages...)...))
+		}
+	}
+	return all
+}
+
+// markedCommand runs marked tests of one package in one lane. Those that call t.Parallel run two at a time.
+func markedCommand(tests []Test, o Options) command {
+	lane, pkg := tests[0].Lane, tests[0].Package
+	timeout := fmt.Sprintf("-timeout=%dm", 60+4*Sum(tests)) // each test has tighter limits of its own
+	// Go's cache does not see what machines read.
+	c := profileOf(pkg).goTest(lane, o, "-count=1", "-parallel=2", timeout, "-run="+o.pattern(tests), pkg)
+	c.name, c.marked = c.name+" "+pkg, tests
+	c.env = slices.Concat(c.env, []string{Variable + "=" + string(lane)})
+	if targets := lane.targets(); len(targets) > 0 {
+		c.env = append(c.env, ImagesVariable+"="+filepath.Join(o.Images, targets[0].Name))
+	}
+	return c
+}
+
+// lintCommands lint and type-check each package with its tests.
+func lintCommands(ctx context.Context, o Options) ([]command, error) {
+	list := exec.CommandContext(ctx, "go", "list", "-find", "-tags", o.Tags, "./...")
 	list.Env = append(os.Environ(), "CGO_ENABLED=1") // else it leaves out packages that have no file without cgo
 	out, err := child.Output(list)
 	if err != nil {
 		return nil, fmt.Errorf("list the packages: %w", err)
 	}
-	all := strings.Fields(strings.ReplaceAll(out, module, "./"))
-	pure := without(all, storePackages)
-	store := without(all, pure)
+	pure := slices.DeleteFunc(strings.Fields(strings.ReplaceAll(out, module, "./")), func(pkg string) bool { return matches(pkg, storePackages) })
 	linter := filepath.Join(o.Images, "lint")
 	lint := func(name string, env []string, args ...string) command {
-		argv := append([]string{linter, "-tags", strings.ReplaceAll(o.Tags, " ", ",")}, args...)
-		return inBackground(command{name: name, argv: argv, env: env})
+		return command{name: name, argv: append([]string{linter, "-tags", strings.ReplaceAll(o.Tags, " ", ",")}, args...), env: env}
 	}
 	// Of a platform that nothing else compiles for, the linter needs only the types.
 	typesOnly := append([]string{"GOFLAGS=" + os.Getenv("GOFLAGS") + " '-gcflags=all=-N -l -dwarf=false'"}, noCgo...)
 	return []command{
-		inBackground(command{name: "compile lint", argv: []string{"go", "build", "-tags", o.Tags, "-o", linter, "./hack/lint"}, env: noCgo}),
+		{name: "compile lint", argv: []string{"go", "build", "-tags", o.Tags, "-o", linter, "./hack/lint"}, env: noCgo},
 		lint("lint", noCgo, pure...),
-		lint("lint store", o.StoreEnv, storePackages...),
+		lint("lint the store", o.StoreEnv, storePackages...),
 		// These two find the files that the build machine's own platform leaves out.
 		lint("lint for 32 bits", append(target.ARMv7.GoEnv(), typesOnly...), "-tests=false", "./init/...", "./pkg/cmd/cairnctl", "./pkg/machine/clock"),
 		lint("lint for workstations", append([]string{"GOOS=darwin"}, typesOnly...), "-tests=false", "-checks=inherit,-U1000", "./pkg/cmd/cairnctl"),
-		goTest("unit", o, noCgo, "-p=2", timeout, without(pure, raced)),
-		goTest("race", o, raceEnv, "-p=2", timeout, slices.Concat(raceFlags, raced)),
-		goTest("race store", o, slices.Concat(o.StoreEnv, raceEnv), "-p=2", timeout, slices.Concat(raceFlags, racedStore)),
-		goTest("store", o, o.StoreEnv, "-p=2", timeout, without(store, racedStore)),
 	}, nil
-}
-
-// without returns the packages that match none of the patterns. Both are relative to the source tree, such as "./pkg/store/...".
-func without(packages, patterns []string) []string {
-	return slices.DeleteFunc(slices.Clone(packages), func(pkg string) bool {
-		return slices.ContainsFunc(patterns, func(pattern string) bool {
-			folder, below := strings.CutSuffix(pattern, "/...")
-			return pkg == folder || below && strings.HasPrefix(pkg, folder+"/")
-		})
-	})
-}
-
-func goTest(name string, o Options, env []string, parallel, timeout string, packages []string) command {
-	// The unit lane runs all of vet. The part that go test runs would read all of Kubernetes.
-	argv := []string{"go", "test", "-json", "-vet=off", "-tags", o.Tags, parallel, timeout}
-	if o.Run != "" {
-		argv = append(argv, "-run", o.Run)
-	}
-	return command{name: "test " + name, argv: append(argv, packages...), env: env, test: true}
 }

@@ -3,75 +3,56 @@ package lane
 import (
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
 )
 
-// TestUnitLaneCoversEachPackage asks the go command what the lane's patterns match.
-func TestUnitLaneCoversEachPackage(t *testing.T) {
+// TestGateCoversEachPackage asks the go command what the gate's patterns match.
+func TestGateCoversEachPackage(t *testing.T) {
 	t.Chdir("../..")
-	list := func(args []string) []string {
+	list := func(format string, args ...string) []string {
 		t.Helper()
 		patterns := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !strings.HasPrefix(arg, "./") })
-		out, err := child.Output(exec.CommandContext(t.Context(), "go", append([]string{"list", "-find"}, patterns...)...))
+		cmd := exec.CommandContext(t.Context(), "go", append([]string{"list", "-find", "-f", format}, patterns...)...)
+		cmd.Env = append(os.Environ(), "CGO_ENABLED=1")
+		out, err := child.Output(cmd)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return strings.Fields(out)
 	}
-	cmds, err := commands(t.Context(), "unit", Options{})
+	all, err := Find(os.DirFS("."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmds, err := commands(t.Context(), all, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	tested, linted := map[string]int{}, map[string]int{}
 	for _, c := range cmds {
-		for _, pkg := range list(c.argv) {
-			if c.test {
-				tested[pkg]++
-			} else if c.name == "lint" || c.name == "lint store" {
+		switch {
+		case c.lane != "":
+			for _, pkg := range slices.DeleteFunc(slices.Clone(c.argv), func(arg string) bool { return !strings.HasPrefix(arg, "./") }) {
+				tested[module+pkg[2:]]++
+			}
+		case c.name == "lint" || c.name == "lint the store":
+			for _, pkg := range list("{{.ImportPath}}", c.argv...) {
 				linted[pkg]++
 			}
 		}
 	}
-	for _, pkg := range list([]string{"./..."}) {
-		if tested[pkg] != 1 || linted[pkg] != 1 {
-			t.Errorf("%s is tested %d times and linted %d times; want once each", pkg, tested[pkg], linted[pkg])
+	for _, pkg := range list("{{.ImportPath}}", "./...") {
+		if linted[pkg] != 1 {
+			t.Errorf("%s is linted %d times; want once", pkg, linted[pkg])
 		}
 	}
-}
-
-// TestQEMUYieldsToTheNativeLane runs the lanes' commands with a go command that prints its nice value.
-func TestQEMUYieldsToTheNativeLane(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "go"), []byte("#!/bin/sh\nexec nice\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
-	niceOf := func(lane string) int {
-		t.Helper()
-		cmds, err := commands(t.Context(), lane, Options{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		out, err := child.Output(exec.CommandContext(t.Context(), cmds[0].argv[0], cmds[0].argv[1:]...))
-		if err != nil {
-			t.Fatal(err)
-		}
-		value, err := strconv.Atoi(strings.TrimSpace(out))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return value
-	}
-	want := min(niceOf("native")+3, lowestPriority)
-	for _, lane := range []string{"vm", "arm64"} {
-		if got := niceOf(lane); got != want {
-			t.Errorf("%s runs with the nice value %d; want %d", lane, got, want)
+	for _, pkg := range list("{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}", "./...") {
+		if tested[pkg] == 0 {
+			t.Errorf("no set has the tests of %s", pkg)
 		}
 	}
 }

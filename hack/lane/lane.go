@@ -1,218 +1,104 @@
-// Package lane runs the project's tests: "build.sh test". A lane is a set of tests that need the same things.
+// Package lane sorts the project's tests and runs them: "build.sh test".
 //
-// The lane unit tests values, formats and state machines, native starts machines in namespaces of this one, and vm
-// boots the real image in QEMU. The lanes of Apart take long and run only when they are named; a run that names no lane has
-// a sample of arm64.
-//
-// A run leaves out the tests that call Long, unless the change at hand touches what they test. It lists what it skipped
-// with the reason, so that a test that never runs does not look like one that passes, and its ten slowest tests.
+// Each test is in one of three sets: the gate, long or release. Its lane says what it runs on. A test names both in its first
+// statement, with [Gate], [Long] or [Release]. Without such a mark it is a unit test of the gate.
 package lane
 
 import (
-	"cmp"
-	"context"
-	"errors"
-	"fmt"
-	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 
-	"golang.org/x/sync/errgroup"
-
-	"github.com/cairn-os/cairn/pkg/build/child"
-	"github.com/cairn-os/cairn/pkg/build/progress"
 	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
-// Variable is the environment variable that names the lane a test runs in.
-const Variable = "CAIRN_LANE"
+// Set says when a test runs.
+type Set string
 
-// imagesVariable names the directory with the outputs of the image under test.
-const imagesVariable = "CAIRN_IMAGES"
-
-// Names lists the lanes that "all" stands for.
-var Names = []string{"unit", "native", "vm"}
-
-// Apart lists the lanes that run only when they are named, because they take
-// long or need the network. Those of Names run a sample of the first two.
-var Apart = []string{"chaos", "sweep", "conformance", "arm64", "armv7", "mixed", "govulncheck"}
-
-// Default lists the lanes of a run that names none.
-var Default = append(slices.Clone(Names), "arm64")
-
-// StartsQEMU reports whether the tests of a lane start machines in QEMU.
-func StartsQEMU(lane string) bool {
-	return slices.Contains([]string{"vm", "sweep", "arm64", "armv7", "mixed"}, lane)
-}
-
-// longVariable and changedVariable tell Long whether to skip.
+// The sets.
 const (
-	longVariable    = "CAIRN_LONG"    // 1: nothing is too long
-	changedVariable = "CAIRN_CHANGED" // folders with changed files, separated by commas
+	GateSet    Set = "gate"    // for each change
+	LongSet    Set = "long"    // each day, in shards
+	ReleaseSet Set = "release" // each week, and before a release
 )
 
-// Long skips t, because it takes minutes, unless the run is Thorough about the areas.
-func Long(t testing.TB, areas ...string) {
+// Lane says what a test runs on.
+type Lane string
+
+// The lanes.
+const (
+	Unit   Lane = "unit"   // no image
+	Native Lane = "native" // machines in namespaces of the build machine
+	VM     Lane = "vm"     // the image for amd64 in QEMU
+	ARM64  Lane = "arm64"  // that image in QEMU
+	ARMv7  Lane = "armv7"  // that image in QEMU
+	Mixed  Lane = "mixed"  // the images of all targets in QEMU
+)
+
+// Lanes lists the lanes in the order in which they run.
+var Lanes = []Lane{Unit, Native, VM, ARM64, ARMv7, Mixed}
+
+// targets returns the targets whose images a lane needs, the one under test first. ARM machines join a server for amd64.
+func (l Lane) targets() []target.Target {
+	switch l {
+	case Unit:
+		return nil
+	case ARM64:
+		return []target.Target{target.ARM64, target.AMD64}
+	case ARMv7:
+		return []target.Target{target.ARMv7, target.AMD64}
+	case Mixed:
+		return target.All
+	}
+	return []target.Target{target.AMD64}
+}
+
+func (l Lane) startsQEMU() bool { return l != Unit && l != Native }
+
+// The environment of a marked test.
+const (
+	// Variable names the lane.
+	Variable = "CAIRN_LANE"
+	// ImagesVariable names the directory with the outputs of the image under test.
+	ImagesVariable = "CAIRN_IMAGES"
+)
+
+// Minutes is about how long a test takes on two cores without KVM. Shards are balanced by it.
+type Minutes int
+
+// Gate marks a test of the gate that starts machines.
+func Gate(t *testing.T, lanes ...Lane) {
 	t.Helper()
-	if Thorough(areas...) {
-		return
-	}
-	when := ""
-	if len(areas) > 0 {
-		when = ", and when " + strings.Join(areas, " or ") + " changes"
-	}
-	t.Skip("takes minutes: runs with ./build.sh test all" + when)
+	require(t, lanes)
 }
 
-// Thorough reports whether the run includes what takes minutes: all of it, or what tests a folder in which a file has
-// changed. Areas are folders of the source tree, such as "pkg/cluster"; none is for what takes a quarter of an hour.
-func Thorough(areas ...string) bool {
-	return os.Getenv(longVariable) == "1" || touches(strings.Split(os.Getenv(changedVariable), ","), areas...)
-}
-
-// touches reports whether one of the folders dirs is in one of the areas.
-func touches(dirs []string, areas ...string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool {
-		return slices.ContainsFunc(areas, func(area string) bool { return strings.HasPrefix(dir+"/", area+"/") })
-	})
-}
-
-// Require skips t unless it runs in the lane name.
-func Require(t testing.TB, name string) {
+// Long marks a test of "build.sh test long". It runs once in each of the lanes.
+func Long(t *testing.T, _ Minutes, lanes ...Lane) {
 	t.Helper()
-	if os.Getenv(Variable) != name {
-		t.Skipf("belongs to the %s lane: ./build.sh test %s", name, name)
+	require(t, lanes)
+}
+
+// Release marks a test of "build.sh test release". It runs once in each of the lanes.
+func Release(t *testing.T, _ Minutes, lanes ...Lane) {
+	t.Helper()
+	require(t, lanes)
+}
+
+// notChosen begins the reason with which a marked test skips itself among the unit tests.
+const notChosen = "runs with ./build.sh test --run "
+
+func require(t *testing.T, lanes []Lane) {
+	t.Helper()
+	if !slices.Contains(lanes, Lane(os.Getenv(Variable))) {
+		t.Skip(notChosen + t.Name())
 	}
 }
 
-// Options say what to run and where the output goes.
-type Options struct {
-	Lanes  []string // of Names and Apart
-	Long   bool     // include the tests that call Long
-	Run    string   // the -run pattern of go test
-	Images string   // directory with the outputs of each target
-	Output io.Writer
-	Tags   string // build tags of the programs under test
-	// Build builds the image of a target into Images.
-	Build func(context.Context, target.Target) error
-	// StoreEnv is the environment that links the store's tests against dqlite.
-	StoreEnv []string
-	// Programs are the main packages of an image's programs.
-	Programs []string
+// noResult begins the message of Void.
+const noResult = "no result, because "
 
-	env []string // of all tests
-}
-
-// Run builds the images that the lanes need, runs the lanes, and returns an error when anything failed. It goes on after a failure,
-// so that one run shows all of them.
-func Run(ctx context.Context, o Options) error {
-	o.env = []string{changedVariable + "=" + strings.Join(changed(ctx), ",")}
-	if o.Long {
-		o.env = append(o.env, longVariable+"=1")
-	}
-	var all []command
-	for _, lane := range o.Lanes {
-		if known := slices.Concat(Names, Apart); !slices.Contains(known, lane) {
-			return fmt.Errorf("lane %q: want one of %s", lane, strings.Join(known, ", "))
-		}
-		cmds, err := commands(ctx, lane, o)
-		if err != nil {
-			return err
-		}
-		for _, c := range cmds {
-			c.lane = lane
-			all = append(all, c)
-		}
-	}
-	images, err := buildImages(ctx, o)
-	if err != nil {
-		return err
-	}
-	var r results
-	failed := schedule(all, o.Long, func(c command) error {
-		switch err := images.await(c.lane); {
-		case errors.Is(err, errNoTime):
-			r.skip("the lane "+c.lane, err.Error())
-			return nil
-		case err != nil:
-			return err
-		}
-		return run(ctx, o, c, &r)
-	})
-	r.print(o.Output)
-	return cmp.Or(failed, ctx.Err())
-}
-
-// schedule starts the commands in their order, and returns all their errors. Unit tests need the processors for themselves, and so do
-// the clusters of a long run. Other lanes run two at a time: machines in namespaces mostly wait, which leaves room for QEMU.
-// Background commands run beside all of those, one after the other.
-func schedule(all []command, long bool, run func(command) error) error {
-	failed := make([]error, len(all))
-	runOne := func(i int) {
-		if err := run(all[i]); err != nil {
-			failed[i] = fmt.Errorf("%s: %s: %w", all[i].lane, all[i].name, err)
-		}
-	}
-	var background sync.WaitGroup
-	background.Go(func() {
-		for i, c := range all {
-			if c.background {
-				runOne(i)
-			}
-		}
-	})
-	var running errgroup.Group
-	running.SetLimit(2)
-	for i, c := range all {
-		if c.background {
-			continue
-		}
-		running.Go(func() error {
-			runOne(i)
-			return nil
-		})
-		if long || c.lane == "unit" {
-			_ = running.Wait() // errors are in failed
-		}
-	}
-	_ = running.Wait()
-	background.Wait()
-	return errors.Join(failed...)
-}
-
-func run(ctx context.Context, o Options, c command, r *results) (err error) {
-	step := progress.FromContext(ctx).Start(c.lane + ": " + c.name)
-	defer step.Done(&err)
-	cmd := exec.CommandContext(ctx, c.argv[0], c.argv[1:]...)
-	cmd.Env = slices.Concat(os.Environ(), o.env, []string{Variable + "=" + c.lane, imagesVariable + "=" + filepath.Join(o.Images, target.AMD64.Name)}, c.env)
-	if c.judge != nil {
-		out, err := child.Output(cmd)
-		if err != nil {
-			return err
-		}
-		return c.judge(out, o.Output)
-	}
-	child.Bind(cmd) // tests start machines, which must not outlive a run
-	if !c.test {
-		out, err := cmd.CombinedOutput()
-		if err != nil {
-			fmt.Fprintf(o.Output, "%s", out)
-		}
-		return err
-	}
-	cmd.Stderr = o.Output
-	pipe, err := cmd.StdoutPipe()
-	if err != nil {
-		return err
-	}
-	if err := cmd.Start(); err != nil {
-		return err
-	}
-	readErr := r.read(pipe, o.Output, step.Update)
-	return errors.Join(cmd.Wait(), readErr)
+// Void says that a fault of the test's tools, such as a crash of QEMU, has spoiled t. If t fails, it starts once more.
+func Void(t *testing.T, cause string) {
+	t.Helper()
+	t.Log(noResult + cause)
 }

@@ -2,7 +2,6 @@ package lane
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"fmt"
@@ -15,6 +14,15 @@ import (
 	"time"
 )
 
+// verdict is how a test ended, in the words of go test -json.
+type verdict string
+
+const (
+	passed  verdict = "pass"
+	failed  verdict = "fail"
+	skipped verdict = "skip"
+)
+
 // event is a line of go test -json; see go doc test2json.
 type event struct {
 	Action  string
@@ -24,13 +32,24 @@ type event struct {
 	Elapsed float64 // seconds
 }
 
-// results gathers the outcome of every test over all commands of a run. Several commands may be read at once.
-type results struct {
-	mu      sync.Mutex        // guards the maps, and keeps the output of one event together
-	outcome map[string]string // test to pass, fail or skip
-	reason  map[string]string // why a test was skipped, or failed
-	seconds map[string]float64
+// result is the outcome of a test or subtest.
+type result struct {
+	verdict verdict
+	reason  string        // why it was skipped, or failed
+	void    string        // the cause that it gave to Void
+	took    time.Duration // 0 for a subtest, which counts in its test
 }
+
+// results gathers the outcome of every test over all commands of a run. Several commands may use it at once.
+type results struct {
+	out io.Writer
+
+	mu       sync.Mutex        // guards what follows, and keeps the output of one event together
+	tests    map[string]result // by label
+	repeated []string          // a line for each test that started once more
+}
+
+func newResults(out io.Writer) *results { return &results{out: out, tests: map[string]result{}} }
 
 // module is the start of the import path of every package.
 const module = "github.com/cairn-os/cairn/"
@@ -38,27 +57,30 @@ const module = "github.com/cairn-os/cairn/"
 // slowest is how many tests the summary lists by their time.
 const slowest = 10
 
-// verdictOrder says which outcome stays when a test ran in several lanes: a
-// test that one lane skips and another runs was run.
-var verdictOrder = []string{"", "skip", "pass", "fail"}
+// label names a test in the summary, or a package if test is empty. Only a test for ARM can run twice, so only it has its lane.
+func label(lane Lane, pkg, test string) string {
+	name := strings.TrimPrefix(strings.TrimPrefix(pkg, module), "./") + " " + test
+	if lane == ARM64 || lane == ARMv7 {
+		return string(lane) + " " + name
+	}
+	return name
+}
 
 // logged matches lines of log/slog and of klog.
 var logged = regexp.MustCompile(`^(time=|[IWEF]\d{4} |\{"level":)`)
 
 // read takes the events of one go test from in. It prints the output of
 // tests that fail, and a line for each package and each test of 5 s or more.
-func (r *results) read(in io.Reader, out io.Writer, update func(string)) error {
-	pending := map[string]*bytes.Buffer{}
+func (r *results) read(in io.Reader, lane Lane, update func(string)) error {
+	running := map[string]*strings.Builder{} // the output so far, by label
 	lines := bufio.NewReader(in)
 	for {
 		line, err := lines.ReadBytes('\n')
-		if len(line) > 0 {
-			var e event
-			if json.Unmarshal(line, &e) != nil {
-				fmt.Fprintf(out, "%s", line) // go's own complaints are plain text
-			} else {
-				r.take(e, pending, out, update)
-			}
+		var e event
+		if json.Unmarshal(line, &e) != nil {
+			fmt.Fprintf(r.out, "%s", line) // go's own complaints are plain text
+		} else {
+			r.take(label(lane, e.Package, e.Test), e, running, update)
 		}
 		if err == io.EOF {
 			return nil
@@ -69,206 +91,162 @@ func (r *results) read(in io.Reader, out io.Writer, update func(string)) error {
 	}
 }
 
-// init makes the maps, unless they exist. The caller holds r.mu.
-func (r *results) init() {
-	if r.outcome == nil {
-		r.outcome, r.reason, r.seconds = map[string]string{}, map[string]string{}, map[string]float64{}
-	}
-}
-
-// skip has the summary list something that did not run, with the reason.
-func (r *results) skip(name, reason string) {
+func (r *results) take(name string, e event, running map[string]*strings.Builder, update func(string)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.init()
-	r.outcome[name], r.reason[name] = "skip", reason
-}
-
-func (r *results) take(e event, pending map[string]*bytes.Buffer, out io.Writer, update func(string)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.init()
-	name := strings.TrimPrefix(e.Package, module) + " " + e.Test
 	switch e.Action {
-	case "run":
+	case "start", "run":
+		running[name] = &strings.Builder{}
+		fallthrough
+	case "cont":
 		update(name)
-		delete(pending, name)
 	case "output":
-		b, begun := pending[name]
-		if begun && b == nil {
-			return // what is said after the verdict
+		if output := running[name]; output != nil { // else it is said after the verdict
+			output.WriteString(e.Output)
 		}
-		if b == nil {
-			b = &bytes.Buffer{}
-			pending[name] = b
-		}
-		b.WriteString(e.Output)
 	case "build-output":
-		fmt.Fprint(out, e.Output)
-	case "pass", "fail", "skip":
+		fmt.Fprint(r.out, e.Output)
+	case string(passed), string(failed), string(skipped):
+		output := cmp.Or(running[name], &strings.Builder{}).String()
+		delete(running, name)
 		if e.Test == "" {
-			r.interrupted(name, pending, out)
+			r.endPackage(name, e, output, running)
+		} else {
+			r.endTest(name, e, output)
 		}
-		r.end(name, e, pending[name], out)
-		pending[name] = nil
 	}
 }
 
-// interrupted takes the tests of a package that its process left without a
-// verdict as failed: it panicked or was ended in them, and what it said last is
-// part of their output.
-func (r *results) interrupted(pkg string, pending map[string]*bytes.Buffer, out io.Writer) {
-	for _, name := range slices.Sorted(maps.Keys(pending)) {
-		if name == pkg || !strings.HasPrefix(name, pkg) || pending[name] == nil {
-			continue
+// endPackage takes the tests that the package's process left without a verdict as failed: it panicked or was ended in them.
+// A package that failed outside of its tests, such as one that does not compile, counts as one failed test.
+func (r *results) endPackage(pkg string, e event, output string, running map[string]*strings.Builder) {
+	for _, name := range slices.Sorted(maps.Keys(running)) {
+		if strings.HasPrefix(name, pkg) {
+			fmt.Fprintf(r.out, "%sFAIL %s: its process ended in it\n", running[name], name)
+			r.tests[name] = result{verdict: failed, reason: failReason(running[name].String())}
+			delete(running, name)
 		}
-		fmt.Fprintf(out, "%sFAIL %s: its process ended in it\n", pending[name].Bytes(), name)
-		r.outcome[name], r.reason[name] = "fail", failReason(pending[name])
-		delete(pending, name)
+	}
+	switch verdict(e.Action) {
+	case passed:
+		fmt.Fprintf(r.out, "ok   %s %s\n", pkg, elapsed(e))
+	case failed:
+		fmt.Fprintf(r.out, "%sFAIL %s %s\n", output, pkg, elapsed(e))
+		if !slices.ContainsFunc(r.with(failed), func(name string) bool { return strings.HasPrefix(name, pkg) }) {
+			r.tests[pkg] = result{verdict: failed}
+		}
 	}
 }
 
-func (r *results) end(name string, e event, output *bytes.Buffer, out io.Writer) {
-	if e.Action == "fail" && output != nil {
-		fmt.Fprintf(out, "%s", output.Bytes())
+func (r *results) endTest(name string, e event, output string) {
+	result := result{verdict: verdict(e.Action), void: voidReason(output)}
+	if !strings.Contains(e.Test, "/") {
+		result.took = elapsed(e)
 	}
-	if e.Test == "" {
-		if e.Action != "skip" { // a package without tests
-			fmt.Fprintf(out, "%-4s %s%s\n", map[string]string{"pass": "ok", "fail": "FAIL"}[e.Action], name, duration(e.Elapsed))
+	switch result.verdict {
+	case failed:
+		fmt.Fprint(r.out, output)
+		result.reason = failReason(output)
+	case skipped:
+		if result.reason = skipReason(output); strings.Contains(result.reason, notChosen) {
+			return
 		}
-		return
+	case passed:
+		if e.Elapsed >= 5 {
+			r.printFigures(name, e, output)
+		}
 	}
-	if e.Elapsed >= 5 && e.Action == "pass" {
-		fmt.Fprintf(out, "     %s%s\n", name, duration(e.Elapsed))
-		for line := range strings.Lines(output.String()) {
-			if said := strings.TrimSpace(line); !strings.HasPrefix(said, "===") && !strings.HasPrefix(said, "---") && !logged.MatchString(said) {
-				fmt.Fprintf(out, "     %s", line) // figures that the test logged, not the log of what it tests
+	r.tests[name] = result
+}
+
+// printFigures prints what a test logged, but not the log of what it tests.
+func (r *results) printFigures(name string, e event, output string) {
+	fmt.Fprintf(r.out, "     %s %s\n", name, elapsed(e))
+	for line := range strings.Lines(output) {
+		said := strings.TrimSpace(line)
+		if ofGoTest := strings.HasPrefix(said, "===") || strings.HasPrefix(said, "---"); !ofGoTest && !logged.MatchString(said) {
+			fmt.Fprintf(r.out, "     %s", line)
+		}
+	}
+}
+
+func elapsed(e event) time.Duration {
+	return time.Duration(e.Elapsed * float64(time.Second)).Round(100 * time.Millisecond)
+}
+
+// failCommand counts a command that runs no tests, such as the linter, as a failed test.
+func (r *results) failCommand(name, output string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	fmt.Fprint(r.out, output)
+	r.tests[name] = result{verdict: failed, reason: "    " + shorten(strings.ReplaceAll(strings.TrimSpace(output), "\n", " | ")) + "\n"}
+}
+
+// forgetVoid drops the results of those tests that failed after they or a subtest called Void, and returns these tests.
+func (r *results) forgetVoid(tests []Test) (spoiled []Test) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, t := range tests {
+		test, cause := label(t.Lane, t.Package, t.Name), ""
+		isOwn := func(name string, _ result) bool { return name == test || strings.HasPrefix(name, test+"/") }
+		for name, result := range r.tests {
+			if isOwn(name, result) {
+				cause = cmp.Or(cause, result.void)
 			}
 		}
+		if cause == "" || r.tests[test].verdict != failed {
+			continue
+		}
+		maps.DeleteFunc(r.tests, isOwn)
+		r.repeated = append(r.repeated, fmt.Sprintf("repeated %s: %s\n", test, cause))
+		fmt.Fprintf(r.out, "%s starts once more: %s\n", test, cause)
+		spoiled = append(spoiled, t)
 	}
-	if !strings.Contains(e.Test, "/") { // a test's time includes its subtests'
-		r.seconds[name] = max(r.seconds[name], e.Elapsed)
-	}
-	if slices.Index(verdictOrder, e.Action) > slices.Index(verdictOrder, r.outcome[name]) {
-		r.outcome[name] = e.Action
-	}
-	switch {
-	case e.Action == "fail":
-		r.reason[name] = failReason(output)
-	case e.Action == "skip" && r.outcome[name] == "skip":
-		r.reason[name] = skipReason(output)
-	}
+	return spoiled
 }
 
-// reported matches the first line of what a test logs.
-var reported = regexp.MustCompile(`^\s+\w+\.go:\d+: `)
-
-// failLines is how many messages of a failed test the summary repeats.
-const failLines = 5
-
-// failReason returns the last messages of a test, each shortened to one line, and its first data race. The summary repeats them,
-// because CI may keep only the end of a log.
-func failReason(output *bytes.Buffer) string {
-	if output == nil {
-		return ""
-	}
-	all := messages(output.String())
-	var reason strings.Builder
-	for _, lines := range all[max(0, len(all)-failLines):] {
-		fmt.Fprintf(&reason, "    %s\n", shorten(strings.Join(lines, " | ")))
-	}
-	return reason.String() + raceReason(output.String())
-}
-
-// continued is how package testing indents the lines of a message after the first.
-const continued = "        "
-
-// messages returns the lines of each message that a test logged, without their indentation.
-func messages(output string) (all [][]string) {
-	inMessage := false
-	for line := range strings.Lines(output) {
-		switch text := strings.TrimSpace(line); {
-		case reported.MatchString(line):
-			all, inMessage = append(all, []string{text}), true
-		case inMessage && strings.HasPrefix(line, continued):
-			all[len(all)-1] = append(all[len(all)-1], text)
-		default:
-			inMessage = false
+// judge returns an error that names those of tests that failed or never ran. With mustRun, a test that was skipped has failed.
+func (r *results) judge(tests []Test, mustRun bool) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var names []string
+	for _, t := range tests {
+		name := label(t.Lane, t.Package, t.Name)
+		switch was, ran := r.tests[name]; {
+		case !ran:
+			r.tests[name] = result{verdict: failed, reason: "    it did not run\n"}
+		case was.verdict == skipped && mustRun:
+			r.tests[name] = result{verdict: failed, reason: "    CI is set, so it must not be skipped: " + was.reason + "\n"}
+		}
+		if r.tests[name].verdict == failed {
+			names = append(names, t.Name)
 		}
 	}
-	return all
+	if len(names) > 0 {
+		return fmt.Errorf("%s failed", strings.Join(names, ", "))
+	}
+	return nil
 }
 
-// raceFrames is how many calls of each stack of a data race the summary repeats.
-const raceFrames = 6
-
-// raceReason returns the tops of the stacks in the race detector's first report, or "" if there is none. A race may take hundreds of
-// runs to come again. The format is that of go.dev/doc/articles/race_detector: a heading, then two lines for each call.
-func raceReason(output string) string {
-	_, report, found := strings.Cut(output, "WARNING: DATA RACE\n")
-	if !found {
-		return ""
-	}
-	report, _, _ = strings.Cut(report, "\n==================")
-	var reason strings.Builder
-	for stack := range strings.SplitSeq(report, "\n\n") {
-		lines := strings.Split(stack, "\n")
-		fmt.Fprintf(&reason, "    %s\n", lines[0])
-		for i := 2; i < len(lines) && i <= 2*raceFrames; i += 2 {
-			place, _, _ := strings.Cut(strings.TrimSpace(lines[i]), " +0x")
-			fmt.Fprintf(&reason, "      %s\n", strings.TrimPrefix(place, module))
-		}
-	}
-	return reason.String()
+// with returns the labels of the tests with a verdict, sorted.
+func (r *results) with(v verdict) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.tests)), func(name string) bool { return r.tests[name].verdict != v })
 }
 
-// shorten leaves out the middle of a long message. The start says what failed, and the end says why.
-func shorten(message string) string {
-	const head, tail = 100, 195
-	text := []rune(message)
-	if len(text) <= head+tail {
-		return message
+// print writes the skipped and the repeated tests with their reasons, the slowest tests, the failed tests and the closing line.
+func (r *results) print() {
+	for _, name := range r.with(skipped) {
+		fmt.Fprintf(r.out, "skipped %s: %s\n", name, r.tests[name].reason)
 	}
-	return string(text[:head]) + " … " + string(text[len(text)-tail:])
-}
-
-func duration(seconds float64) string {
-	return " " + (time.Duration(seconds*1000) * time.Millisecond).Round(100*time.Millisecond).String()
-}
-
-// skipReason is what the test said last before it skipped.
-func skipReason(output *bytes.Buffer) string {
-	reason := "no reason given"
-	if output == nil {
-		return reason
-	}
-	for line := range strings.Lines(output.String()) {
-		if !strings.HasPrefix(strings.TrimSpace(line), "---") && !strings.HasPrefix(line, "===") {
-			reason = strings.TrimSpace(line)
-		}
-	}
-	return reason
-}
-
-// print writes the skipped tests with their reasons, the slowest tests, the failed tests and the closing line.
-func (r *results) print(out io.Writer) {
-	count := map[string]int{}
-	for _, name := range slices.Sorted(maps.Keys(r.outcome)) {
-		count[r.outcome[name]]++
-		if r.outcome[name] == "skip" {
-			fmt.Fprintf(out, "skipped %s: %s\n", name, r.reason[name])
-		}
-	}
-	names := slices.SortedFunc(maps.Keys(r.seconds), func(a, b string) int { return cmp.Compare(r.seconds[b], r.seconds[a]) })
+	fmt.Fprint(r.out, strings.Join(r.repeated, ""))
+	names := slices.SortedFunc(maps.Keys(r.tests), func(a, b string) int { return cmp.Compare(r.tests[b].took, r.tests[a].took) })
 	for _, name := range names[:min(slowest, len(names))] {
-		if r.seconds[name] >= 1 {
-			fmt.Fprintf(out, "slowest%s  %s\n", duration(r.seconds[name]), name)
+		if took := r.tests[name].took; took >= time.Second {
+			fmt.Fprintf(r.out, "slowest %s  %s\n", took, name)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(r.outcome)) {
-		if r.outcome[name] == "fail" {
-			fmt.Fprintf(out, "failed %s\n%s", name, r.reason[name])
-		}
+	for _, name := range r.with(failed) {
+		fmt.Fprintf(r.out, "failed %s\n%s", name, r.tests[name].reason)
 	}
-	fmt.Fprintf(out, "%d passed, %d failed, %d skipped\n", count["pass"], count["fail"], count["skip"])
+	fmt.Fprintf(r.out, "%d passed, %d failed, %d skipped\n", len(r.with(passed)), len(r.with(failed)), len(r.with(skipped)))
 }

@@ -1,7 +1,6 @@
 package lane
 
 import (
-	"bytes"
 	"strings"
 	"testing"
 
@@ -9,39 +8,37 @@ import (
 )
 
 func TestResults(t *testing.T) {
-	const unit = `{"Action":"run","Package":"p","Test":"TestA"}
+	const events = `{"Action":"run","Package":"p","Test":"TestA"}
 {"Action":"pass","Package":"p","Test":"TestA","Elapsed":0.1}
+{"Action":"run","Package":"p","Test":"TestSlow"}
 {"Action":"output","Package":"p","Test":"TestSlow","Output":"    time=2026 msg=starting\n"}
 {"Action":"output","Package":"p","Test":"TestSlow","Output":"I1121 20:57:31.845014 3646 warnings.go:107] words\n"}
 {"Action":"output","Package":"p","Test":"TestSlow","Output":"    x_test.go:7: 12 writes\n"}
 {"Action":"pass","Package":"p","Test":"TestSlow","Elapsed":7}
-{"Action":"output","Package":"p","Test":"TestVM","Output":"=== RUN   TestVM\n"}
-{"Action":"output","Package":"p","Test":"TestVM","Output":"    x_test.go:3: belongs to the vm lane\n"}
-{"Action":"output","Package":"p","Test":"TestVM","Output":"--- SKIP: TestVM (0.00s)\n"}
-{"Action":"skip","Package":"p","Test":"TestVM","Elapsed":0}
+{"Action":"run","Package":"p","Test":"TestRoot"}
 {"Action":"output","Package":"p","Test":"TestRoot","Output":"    x_test.go:9: needs root\n"}
+{"Action":"output","Package":"p","Test":"TestRoot","Output":"--- SKIP: TestRoot (0.00s)\n"}
 {"Action":"skip","Package":"p","Test":"TestRoot","Elapsed":0}
+{"Action":"run","Package":"p","Test":"TestB"}
 {"Action":"output","Package":"p","Test":"TestB","Output":"    b_test.go:1: F() = 1; want 2\n"}
 {"Action":"fail","Package":"p","Test":"TestB","Elapsed":0}
 {"Action":"fail","Package":"p","Elapsed":1.5}
+{"Action":"start","Package":"q"}
 {"Action":"pass","Package":"q","Test":"TestEnded","Elapsed":0}
 {"Action":"output","Package":"q","Test":"TestEnded","Output":"what its goroutine says later\n"}
+{"Action":"run","Package":"q","Test":"TestC"}
 {"Action":"output","Package":"q","Test":"TestC","Output":"=== RUN   TestC\n"}
 {"Action":"output","Package":"q","Test":"TestC","Output":"panic: lost\n"}
 {"Action":"output","Package":"q","Output":"FAIL\tq\t2.0s\n"}
 {"Action":"fail","Package":"q","Elapsed":2}
 not json
 `
-	const vm = `{"Action":"pass","Package":"p","Test":"TestVM","Elapsed":0.2}
-`
-	var r results
-	var out bytes.Buffer
-	for _, in := range []string{unit, vm} {
-		if err := r.read(strings.NewReader(in), &out, func(string) {}); err != nil {
-			t.Fatal(err)
-		}
+	var out strings.Builder
+	r := newResults(&out)
+	if err := r.read(strings.NewReader(events), Unit, func(string) {}); err != nil {
+		t.Fatal(err)
 	}
-	r.print(&out)
+	r.print()
 	want := `     p TestSlow 7s
          x_test.go:7: 12 writes
     b_test.go:1: F() = 1; want 2
@@ -57,7 +54,7 @@ slowest 7s  p TestSlow
 failed p TestB
     b_test.go:1: F() = 1; want 2
 failed q TestC
-4 passed, 2 failed, 1 skipped
+3 passed, 2 failed, 1 skipped
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)
@@ -84,7 +81,7 @@ time=2026 msg=starting
 	const want = `    a_test.go:34: wait until it answers: context deadline exceeded | ssh: handshake failed
     a_test.go:50: the console's end: | Kernel panic
 `
-	if diff := cmp.Diff(want, failReason(bytes.NewBufferString(output))); diff != "" {
+	if diff := cmp.Diff(want, failReason(output)); diff != "" {
 		t.Errorf("failReason() (-want +got):\n%s", diff)
 	}
 }
@@ -113,17 +110,7 @@ Previous read at 0x00c000018168 by goroutine 7:
     Previous read at 0x00c000018168 by goroutine 7:
       pkg/a/a_test.go:12
 `
-	if diff := cmp.Diff(want, failReason(bytes.NewBufferString(output))); diff != "" {
+	if diff := cmp.Diff(want, failReason(output)); diff != "" {
 		t.Errorf("failReason() (-want +got):\n%s", diff)
-	}
-}
-
-func TestSummaryListsASkippedLane(t *testing.T) {
-	var r results
-	var out strings.Builder
-	r.skip("the lane arm64", "no time")
-	r.print(&out)
-	if want := "skipped the lane arm64: no time\n0 passed, 0 failed, 1 skipped\n"; out.String() != want {
-		t.Errorf("summary %q; want %q", out.String(), want)
 	}
 }

@@ -1,12 +1,15 @@
 package lane
 
 import (
+	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"strings"
+
+	"github.com/cairn-os/cairn/pkg/build/child"
 )
 
 // govulncheck is no tool in go.mod, because its requirements would raise those of the programs.
@@ -22,16 +25,19 @@ var harmless = map[string]string{
 	"GO-2025-3547": "since Kubernetes 1.33 the pods of a deleted namespace end before its NetworkPolicies are deleted",
 }
 
-// vulnerabilityCheck looks for known vulnerabilities in the code that the programs of an image can reach.
-func vulnerabilityCheck(o Options) ([]command, error) {
-	if o.Run != "" {
-		return nil, errors.New("the lane govulncheck has no tests to choose from: leave out --run")
-	}
-	argv := []string{"go", "run", govulncheck, "-format", "openvex", "-tags", strings.ReplaceAll(o.Tags, " ", ",") + ",seccomp"}
+// CheckVulnerabilities looks for known vulnerabilities in the code that programs, which are main packages, can reach.
+func CheckVulnerabilities(ctx context.Context, programs []string, o Options) error {
+	args := []string{"run", govulncheck, "-format", "openvex", "-tags", strings.ReplaceAll(o.Tags, " ", ",") + ",seccomp"}
 	if database := os.Getenv(databaseVariable); database != "" {
-		argv = append(argv, "-db", database)
+		args = append(args, "-db", database)
 	}
-	return []command{{name: "scan the programs", argv: append(argv, o.Programs...), env: o.StoreEnv, judge: judgeFindings}}, nil
+	cmd := exec.CommandContext(ctx, "go", append(args, programs...)...)
+	cmd.Env = append(os.Environ(), o.StoreEnv...)
+	document, err := child.Output(cmd)
+	if err != nil {
+		return err
+	}
+	return judgeFindings(document, o.Output)
 }
 
 // judgeFindings reports each finding of an OpenVEX document (https://github.com/openvex/spec). It returns an error that names those

@@ -12,8 +12,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/mount"
 )
 
 const cgroupRoot = "/sys/fs/cgroup"
@@ -129,6 +130,22 @@ func prepare(dir string) error {
 		}
 	}
 	return nil
+}
+
+// limitCPU gives the groups a share of one processor; 0 means no limit. Both versions of cgroups count microseconds in periods of 100 ms.
+func (c cgroups) limitCPU(percent int) error {
+	if percent == 0 {
+		return nil
+	}
+	for _, h := range c {
+		for _, name := range []string{"cpu.max", "cpu.cfs_quota_us"} {
+			file := filepath.Join(h.Dir, name)
+			if _, err := os.Stat(file); err == nil {
+				return os.WriteFile(file, []byte(strconv.Itoa(percent*1000)), 0)
+			}
+		}
+	}
+	return errors.New("limit the processor time: no hierarchy of cgroups has the controller cpu")
 }
 
 // join moves the calling process into the groups.

@@ -265,7 +265,7 @@ func icmpIn(t *testing.T, n *Node) int {
 // TestImpair checks that impairments reach real packets, once and in the right direction. It judges a delay by the fastest round
 // trip and with wide bounds, because a busy host slows packets down. TestDelayAndJitter checks the exact delays.
 func TestImpair(t *testing.T) {
-	lane.Long(t, "hack/nodens")
+	lane.Long(t, 1, lane.Unit)
 	left, right := pair(t)
 	know(t, left, right, "10.88.77.3")
 	know(t, right, left, "10.88.77.2")

@@ -56,6 +56,8 @@ type Config struct {
 	// CAIRN_SYS is what the boot selector's partition holds. Who starts the
 	// node is its boot selector, and says cairn.slot in Cmdline. May be empty.
 	Disk string
+	// CPUPercent limits all processes of the node together to that share of one processor; 0 means no limit.
+	CPUPercent int
 	// Cmdline is what a kernel command line would say.
 	Cmdline string
 	// Init is the first process; empty means init in container mode with
@@ -207,6 +209,9 @@ func (n *Node) start(ctx context.Context) (err error) {
 		return err
 	}
 	if err := n.cgroups.create(ctx); err != nil {
+		return err
+	}
+	if err := n.cgroups.limitCPU(n.cfg.CPUPercent); err != nil {
 		return err
 	}
 	return n.spawn(ctx)

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
@@ -73,7 +74,8 @@ func firstSector(t *testing.T, disk string) []byte {
 // TestBoardCard reads the image as ROM, firmware, U-Boot and GRUB do, for each board of the manual. It reads with mtools,
 // not with the library that wrote it.
 func TestBoardCard(t *testing.T) {
-	built := armImage(t)
+	lane.Release(t, 1, lane.ARM64, lane.ARMv7)
+	built := builtImage(t)
 	f, err := os.Open(built.Disk)
 	must(t, err)
 	defer f.Close()
@@ -147,11 +149,10 @@ func unsquashfs(t *testing.T, args ...string) string {
 }
 
 // TestBoardDeviceTrees has GRUB choose a device tree on machines that claim to be boards. None of them gets further than that.
+// Only UEFI takes the board's name from QEMU.
 func TestBoardDeviceTrees(t *testing.T) {
-	built := armImage(t)
-	if built.Target != target.ARM64 {
-		t.Skip("only UEFI takes the board's name from QEMU")
-	}
+	lane.Release(t, 2, lane.ARM64)
+	built := builtImage(t)
 	const rock, nanoPi, kernelStarts = "Radxa ROCK 5B", "rockchip/rk3568-nanopi-r5s.dtb", "EFI stub"
 	card := filepath.Join(t.TempDir(), "disk.img")
 	must(t, disk.Copy(built.Disk, card))

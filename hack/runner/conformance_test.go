@@ -19,7 +19,7 @@ import (
 // TestConformance runs Kubernetes' conformance tests against a server and an agent with the default settings but for Traefik, and
 // then its tests of NetworkPolicies.
 func TestConformance(t *testing.T) {
-	lane.Require(t, "conformance")
+	lane.Release(t, 90, lane.Native)
 	suite, mirror := buildSuite(t)
 	one, two := first("e2e-server", "10.88.0.151"), agent("e2e-agent", "10.88.0.152", "https://10.88.0.151:6443")
 	// The suite creates Ingresses, for which Traefik would be installed. There is no image of it here, and the suite's next run

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -109,6 +110,13 @@ func (c *Console) Find(re *regexp.Regexp) (Line, bool) {
 		}
 	}
 	return Line{}, false
+}
+
+// Lines returns the whole lines so far.
+func (c *Console) Lines() []Line {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.lines)
 }
 
 // Len is the number of whole lines so far.

@@ -7,11 +7,9 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -23,7 +21,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -69,9 +66,7 @@ func agent(name, address, url string) fleetSpec {
 
 func newFleet(t *testing.T, specs ...fleetSpec) *fleet {
 	t.Helper()
-	if err := nodens.Available(); err != nil {
-		t.Skip(err)
-	}
+	needNamespaces(t)
 	f := &fleet{t: t, dir: t.TempDir(), machines: map[string]*Native{}, specs: map[string]fleetSpec{}}
 	for _, s := range specs {
 		f.specs[s.name] = s
@@ -115,7 +110,7 @@ func (f *fleet) start(ctx context.Context, s fleetSpec) (*Native, error) {
 			return nil, err
 		}
 	}
-	m, err := StartNative(ctx, builtImage(f.t), o)
+	m, err := startWatched(ctx, f.t, o)
 	if err != nil {
 		return nil, err
 	}
@@ -174,6 +169,20 @@ func (f *fleet) machine(name string) *Native {
 	return f.machines[name]
 }
 
+// at returns the machine of a name, also after it has restarted.
+func (f *fleet) at(name string) host { return fleetHost{f, name} }
+
+type fleetHost struct {
+	f    *fleet
+	name string
+}
+
+func (h fleetHost) Name() string { return h.name }
+
+func (h fleetHost) Run(ctx context.Context, line string) (string, error) {
+	return h.f.machine(h.name).Run(ctx, line)
+}
+
 // access waits for a server's kubeconfig and returns a client that asks this server alone.
 func (f *fleet) access(ctx context.Context, t *testing.T, name string) *Cluster {
 	t.Helper()
@@ -188,7 +197,7 @@ func (f *fleet) access(ctx context.Context, t *testing.T, name string) *Cluster 
 // run runs a command line on a machine, which must succeed.
 func (f *fleet) run(ctx context.Context, t *testing.T, name, line string) string {
 	t.Helper()
-	out, err := f.machine(name).Run(ctx, line)
+	out, err := runOnce(ctx, f.machine(name), line)
 	if err != nil {
 		t.Fatalf("%s: %s: %v\n%s", name, line, err, out)
 	}
@@ -296,7 +305,7 @@ func waitPods(ctx context.Context, t *testing.T, c *Cluster, name string, count 
 
 // waitService waits until m gets the page from each ClusterIP of a Service. A node refuses connections to a Service until a controller
 // has written the ready pods into an EndpointSlice, and kube-proxy has read that.
-func waitService(t *testing.T, m Machine, addresses ...string) {
+func waitService(t *testing.T, m host, addresses ...string) {
 	t.Helper()
 	for _, address := range addresses {
 		shows(t, m, "wget -qO- -T 5 http://"+net.JoinHostPort(address, "80")+"/", HelloText)
@@ -352,15 +361,6 @@ func (f *fleet) waitVoters(ctx context.Context, t *testing.T, at string, names .
 
 // mustPrefix is an address in the network of all fleets.
 func mustPrefix(address string) netip.Prefix { return netip.MustParsePrefix(address + "/24") }
-
-// powerCuts is how often the power of a whole fleet is cut: a few times in CI, as often as asked for otherwise.
-func powerCuts() int {
-	n, err := strconv.Atoi(os.Getenv("CAIRN_FLEETCUTS"))
-	if err != nil || n < 1 {
-		return 1
-	}
-	return n
-}
 
 // readyz asks a server whether its API is ready.
 func readyz(ctx context.Context, c *Cluster) error {

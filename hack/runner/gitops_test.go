@@ -87,7 +87,7 @@ func newChain(t *testing.T, images map[string]v1.Image, further ...fleetSpec) *c
 	c.keepOn()
 	t.Cleanup(func() { c.explain(t) })
 	for _, s := range specs {
-		c.shows(t, s.name, "kubectl get nodes", " Ready ")
+		shows(t, c.at(s.name), "kubectl get nodes", " Ready ")
 	}
 	return c
 }
@@ -157,12 +157,6 @@ func (c *chain) addManifest(t *testing.T, machine, name, text string) {
 	must(t, os.WriteFile(filepath.Join(c.dir, machine, "var/lib/cairn/server/manifests", name), []byte(text), 0o600))
 }
 
-// shows is like the function of that name, for a machine that may restart meanwhile.
-func (c *chain) shows(t *testing.T, machine, line, pattern string) string {
-	t.Helper()
-	return showsWithin(t, 4*time.Minute, func() Machine { return c.machine(machine) }, line, pattern)
-}
-
 // explain logs what the engines say, if the test has failed.
 func (c *chain) explain(t *testing.T) {
 	if !t.Failed() {
@@ -203,7 +197,7 @@ func (c *chain) testWaves(t *testing.T, engine gitopsEngine, first string) {
 		c.releases.add(t, vary(t, built, variant.Variant{Version: nextVersion}))
 		commit := c.commit(t, "2", nextVersion)
 		engine.promote(t)
-		c.shows(t, otherShop, askUpgrade, "^"+nextVersion)
+		shows(t, c.at(otherShop), askUpgrade, "^"+nextVersion+`\s`)
 		c.checkRelease(t, pilotShop, nextVersion) // at once: the other shop must have waited for it
 		engine.awaitReady(t, commit)
 		c.checkBoth(t, "2", nextVersion)
@@ -220,7 +214,7 @@ func (c *chain) testWaves(t *testing.T, engine gitopsEngine, first string) {
 			t.Error("want the pilot's Upgrade to name the health check that has failed")
 		}
 		c.checkBoth(t, "2", nextVersion)
-		if got := does(t, c.machine(otherShop), askUpgrade); !strings.HasPrefix(got, nextVersion) {
+		if got := does(t, c.machine(otherShop), askUpgrade); !strings.HasPrefix(got, nextVersion+" ") {
 			t.Errorf("the other shop's Upgrade is %q; want it to stay at %s", got, nextVersion)
 		}
 	})
@@ -256,7 +250,7 @@ func (c *chain) checkBoth(t *testing.T, application, release string) {
 	c.checkRelease(t, pilotShop, release)
 	c.checkRelease(t, otherShop, release)
 	for _, shop := range []string{pilotShop, otherShop} {
-		c.shows(t, shop, inPod("deploy/till", "cat /version"), "^"+application+"$")
+		shows(t, c.at(shop), inPod("deploy/till", "cat /version"), "^"+application+"$")
 	}
 }
 

@@ -1,13 +1,11 @@
 package runner
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -19,7 +17,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/boot/imagefile"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 )
@@ -36,75 +33,50 @@ func k3osFile(t *testing.T, number string, pairs ...string) string {
 	return strings.NewReplacer(pairs...).Replace(string(text))
 }
 
-// prints waits until a command on m prints something that matches pattern.
-func prints(t *testing.T, m Machine, line, pattern string) {
+// nativeWith starts a machine that has a config file as a source of its own, as its owner wrote it. See startNative for number.
+func nativeWith(t *testing.T, number int, document string) *Native {
 	t.Helper()
-	must(t, pollSlowly(within(t, patience(m)), line+" prints "+pattern, func(ctx context.Context) error {
-		out, err := m.Run(ctx, line)
-		if err == nil && !regexp.MustCompile(pattern).MatchString(out) {
-			err = fmt.Errorf("it prints %q", out)
-		}
-		return err
-	}))
-}
-
-// nativeWith starts a machine at 10.88.0.host that has config file as a source of its own, as its owner wrote it.
-func nativeWith(t *testing.T, host int, document string) *Native {
-	t.Helper()
-	if err := nodens.Available(); err != nil {
-		t.Skip(err)
-	}
 	state := t.TempDir()
 	dir := filepath.Join(state, "var/lib/cairn/config.d")
 	must(t, os.MkdirAll(dir, 0o700))
 	must(t, os.WriteFile(filepath.Join(dir, "k3os.yaml"), []byte(document), 0o600))
-	m, err := StartNative(t.Context(), builtImage(t), NativeOptions{
-		Name: fmt.Sprint("native-", host), Address: netip.MustParsePrefix(fmt.Sprintf("10.88.0.%d/24", host)), State: state,
-	})
-	must(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("the end of %s's console:\n%s", m.Name(), m.Console().Tail(30))
-		}
-		must(t, m.Kill())
-	})
-	return m
+	return startNative(t, number, NativeOptions{State: state})
 }
 
 // TestNativeK3OS gives k3OS's config files to machines, and looks for their effect on Kubernetes. TestVMConfig looks at the rest.
 func TestNativeK3OS(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 2, lane.Native)
 	t.Run("07 with 02 and 09", func(t *testing.T) {
 		server := nativeWith(t, 7, k3osFile(t, "07", "192.0.2.2", "10.88.0.7"))
 		agent := nativeWith(t, 8, k3osFile(t, "02", "192.0.2.10", "10.88.0.7"))
 		nativeWith(t, 9, k3osFile(t, "09", "192.0.2.10", "10.88.0.7"))
-		prints(t, server, "kubectl get nodes -o wide -L zone --no-headers",
-			`native-9 +Ready .*\nnode-0 +Ready .* 10\.88\.0\.7 +203\.0\.113\.7 .*\nnode-d +Ready .* garage\n`)
-		prints(t, server, "kubectl get node node-0 -o jsonpath='[{.spec.taints}]'", `^\[\]$`)
-		prints(t, server, "kubectl get endpointslice kubernetes --no-headers", ` 10\.88\.0\.7 `)
-		prints(t, agent, "cairnctl status || true", `a plain secret does not prove`)
+		shows(t, server, "kubectl get nodes -o wide -L zone --no-headers",
+			`native-9 +Ready .*\nnode-0 +Ready .* 10\.88\.0\.7 +203\.0\.113\.7 .*\nnode-d +Ready .* garage$`)
+		shows(t, server, "kubectl get node node-0 -o jsonpath='[{.spec.taints}]'", `^\[\]$`)
+		shows(t, server, "kubectl get endpointslice kubernetes --no-headers", ` 10\.88\.0\.7 `)
+		showsStatus(t, agent, `a plain secret does not prove`)
 	})
-	lane.Long(t, "pkg/config")
 	t.Run("01", func(t *testing.T) {
 		m := nativeWith(t, 7, k3osFile(t, "01"))
-		prints(t, m, "kubectl get node till-07 -o jsonpath='{.metadata.labels.region} {.spec.taints}'", `^south .*"NoSchedule","key":"role","value":"till"`)
-		prints(t, m, "kubectl get --raw /api/v1/nodes/till-07/proxy/healthz", `^ok`) // not through the proxy, which is not there
+		shows(t, m, "kubectl get node till-07 -o jsonpath='{.metadata.labels.region} {.spec.taints}'", `^south .*"NoSchedule","key":"role","value":"till"`)
+		shows(t, m, "kubectl get --raw /api/v1/nodes/till-07/proxy/healthz", `^ok`) // not through the proxy, which is not there
 	})
 	t.Run("05", func(t *testing.T) {
 		// Logs mask a password wherever it stands, and this one is part of the host's name.
 		m := nativeWith(t, 7, k3osFile(t, "05", "password: example", "password: 7Gq-till-pw"))
-		prints(t, m, "cairnctl logs store", `db\.example\.com`)
-		prints(t, m, "ls -A /var/lib/cairn/store | wc -l", `^0\n`)
+		shows(t, m, "cairnctl logs store", `db\.example\.com`)
+		shows(t, m, "find /var/lib/cairn -path '*/cairn/store/*' | wc -l", `^0$`)
 	})
 	t.Run("06", func(t *testing.T) {
 		m := nativeWith(t, 7, k3osFile(t, "06"))
-		prints(t, m, "kubectl get namespace/till helmchart/app -n kube-system -o name", `namespace/till\nhelmchart.*/app\n`)
-		prints(t, m, "crictl pull docker.io/library/none:1 2>&1; cairnctl logs containerd", `192\.0\.2\.5:5000`)
+		shows(t, m, "kubectl get namespace/till helmchart/app -n kube-system -o name", `namespace/till\nhelmchart.*/app$`)
+		fails(t, m, "crictl pull docker.io/library/none:1", `none:1`)
+		shows(t, m, "cairnctl logs containerd", `192\.0\.2\.5:5000`)
 	})
 	t.Run("11", func(t *testing.T) {
 		m := nativeWith(t, 7, k3osFile(t, "11"))
-		prints(t, m, "kubectl get nodes --no-headers", `^server-1-[0-9a-f]{6} +Ready`)
-		prints(t, m, `kubectl get --raw /metrics | grep -oE '^(etcd_request|node_collector|scheduler)_' | sort -u`, `etcd_request_\nnode_collector_\nscheduler_\n`)
+		shows(t, m, "kubectl get nodes --no-headers", `^server-1-[0-9a-f]{6} +Ready`)
+		shows(t, m, `kubectl get --raw /metrics | grep -oE '^(etcd_request|node_collector|scheduler)_' | sort -u`, `etcd_request_\nnode_collector_\nscheduler_$`)
 	})
 }
 
@@ -156,7 +128,7 @@ func keyboard(t *testing.T) (io.Reader, func(m *VM, prompt, line string)) {
 
 // TestVMConfig gives config files to real machines, and looks for their effect on the system.
 func TestVMConfig(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 6, lane.VM)
 	const (
 		keys  = "ssh_authorized_keys: [ssh-ed25519 AAAA owner@laptop]\n"
 		agent = "server_url: 'https://10.0.2.2:1', token: none" // it costs no control plane
@@ -170,8 +142,8 @@ func TestVMConfig(t *testing.T) {
 		answer(m, `Password: `, "example")
 		answer(m, `till-07:.*# `, "echo $((6*7)) $(sudo id -u)")
 		expect(t, m, `42 0`)
-		prints(t, m, "cat /run/order /etc/motd /proc/sys/kernel/kptr_restrict /etc/environment; cairnctl status || true",
-			`(?s)^init\nboot\nrun\ntill 7\n1\nhttp_proxy="http://192.0.2.9:3128".*agent.*192\.0\.2\.123`)
+		shows(t, m, "cat /run/order /etc/motd /proc/sys/kernel/kptr_restrict /etc/environment", `^init\nboot\nrun\ntill 7\n1\nhttp_proxy="http://192.0.2.9:3128"`)
+		showsStatus(t, m, `(?s)agent.*192\.0\.2\.123`)
 		conn, err := net.Dial("tcp", m.shell.addr)
 		must(t, err)
 		defer conn.Close()
@@ -180,18 +152,19 @@ func TestVMConfig(t *testing.T) {
 			t.Errorf("ssh with the password: %v; want a refusal", err)
 		}
 	})
-	lane.Long(t, "pkg/config", "pkg/boot/network", "init", "images", "kernel-config")
 	t.Run("12 under a wrong name, with a key by URL", func(t *testing.T) {
 		m := newTestVM(t, builtImage(t), VMOptions{})
 		reseed(t, m, "config.yaml.txt", k3osFile(t, "12")+"ssh_authorized_keys: ["+served(t, m.publicKey)+"]\n")
 		power(t, m)
 		expect(t, m, `joins no cluster`, `config.yaml.txt:4: k3os.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
-		prints(t, m, "cairnctl status; cairnctl config check 2>&1; ls /var/lib/cairn/store | wc -l", `(?s)joins no cluster.*server-1.*\nNode +none: .*write --cluster-init.*\n0\n$`)
+		showsStatus(t, m, `(?s)joins no cluster.*server-1.*\nNode +none: `)
+		fails(t, m, "cairnctl config check", `write --cluster-init`)
+		answers(t, m, "find /var/lib/cairn -path '*/cairn/store/*' | wc -l", `^0$`)
 		// As the manual says.
-		prints(t, m, `mount -o remount,rw /run/cairn/sys && cd /run/cairn/sys/seed && (tail -n 1 config.yaml.txt; echo "k3os: {`+agent+`}") > config.yaml &&
-			rm config.yaml.txt && mount -o remount,ro /run/cairn/sys && cairnctl config check && cairnctl reboot`, `^ok`)
+		answers(t, m, `mount -o remount,rw /run/cairn/sys && cd /run/cairn/sys/seed && (tail -n 1 config.yaml.txt; echo "k3os: {`+agent+`}") > config.yaml &&
+			rm config.yaml.txt && mount -o remount,ro /run/cairn/sys && cairnctl config check && cairnctl reboot`, `(?m)^ok`)
 		expect(t, m, `shutting down`, `services started`)
-		prints(t, m, "cairnctl status || true", `generation 1`)
+		showsStatus(t, m, `generation 1`)
 	})
 	t.Run("bond and VLANs", func(t *testing.T) {
 		// Debian's kernel has e1000 before virtio_net, so the last card is eth0. If an update changes that, owners' cards change places too.
@@ -203,18 +176,19 @@ func TestVMConfig(t *testing.T) {
 			"-netdev", "hubport,id=c,hubid=1", "-device", "e1000,netdev=c,romfile=,addr=0x1e")
 		power(t, m)
 		expect(t, m, `services started`)
-		prints(t, m, "grep Mode /proc/net/bonding/bond0; ip -o addr show bond0", `(?s)active-backup.*inet 192\.0\.2\.9.*inet 10\.0\.2\.15`)
-		prints(t, m, "for i in eth2.10 eth2.11; do arping -D -c 1 -w 2 -I $i 198.51.100.2 | grep Received; done", `^Received 1.*\nReceived 0`)
-		prints(t, m, "cairnctl status | grep ^Network", `is up; enp3s0 is not found\n`)
-		prints(t, m, "dmesg | grep 'interfaces not found'", `interfaces=enp3s0 cards="eth0 \([0-9a-f:]+, e1000\), eth1 \([0-9a-f:]+, virtio_net\), eth2 `)
+		shows(t, m, "grep Mode /proc/net/bonding/bond0; ip -o addr show bond0", `(?s)active-backup.*inet 192\.0\.2\.9.*inet 10\.0\.2\.15`)
+		showsError(t, m, "arping -D -c 1 -w 2 -I eth2.10 198.51.100.2", `Received 1`) // with -D, an answer is a failure
+		shows(t, m, "arping -D -c 1 -w 2 -I eth2.11 198.51.100.2", `Received 0`)
+		showsStatus(t, m, `\nNetwork .*is up; enp3s0 is not found\n`)
+		shows(t, m, "dmesg | grep 'interfaces not found'", `interfaces=enp3s0 cards="eth0 \([0-9a-f:]+, e1000\), eth1 \([0-9a-f:]+, virtio_net\), eth2 `)
 		noPhaseFailed(t, m)
 	})
 	slirp := []string{"192.0.2.81", "10.0.2.15", "192.0.2.82", "10.0.2.15", "192.0.2.1", "10.0.2.2"}
 	second := []string{"-netdev", "user,id=b,net=10.0.3.0/24", "-device", "virtio-net-pci,netdev=b,romfile=,addr=0x1e"}
 	for _, tt := range []struct{ name, document, line, want string }{
-		{"03", k3osFile(t, "03", slirp...), "ip addr show eth0 | grep inet; ip route; cat /etc/resolv.conf; cairnctl status || true",
-			`(?s)^ +inet 10\.0\.2\.15/24[^\n]*\ndefault via 10\.0\.2\.2 dev eth0 +metric 10.*nameserver 10\.0\.2\.2\nnameserver 198\.51\.100\.1`},
-		{"04", k3osFile(t, "04", slirp...), "ip route | head -n 1; kubectl get nodes -o wide", `(?s)dev eth0 +metric 10\d .*pi-2 .* 10\.0\.3\.15 `},
+		{"03", k3osFile(t, "03", slirp...), "ip addr show eth0 | grep inet; ip route; cat /etc/resolv.conf",
+			`(?s)^inet 10\.0\.2\.15/24[^\n]*\ndefault via 10\.0\.2\.2 dev eth0 +metric 10.*nameserver 10\.0\.2\.2\nnameserver 198\.51\.100\.1`},
+		{"04", k3osFile(t, "04", slirp...), "ip route | sed -n 1p; kubectl get nodes -o wide", `(?s)dev eth0 +metric 10\d .*pi-2 .* 10\.0\.3\.15 `},
 		{"08", k3osFile(t, "08"), "date +%Z; cat /etc/timezone; cairnctl config show", `(?s)^JST\nAsia/Tokyo\n.*time_zone = Asia/Tokyo`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -222,7 +196,7 @@ func TestVMConfig(t *testing.T) {
 			m.o.Drive = append(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), second...)
 			power(t, m)
 			expect(t, m, `services started`)
-			prints(t, m, tt.line, tt.want)
+			shows(t, m, tt.line, tt.want)
 			noPhaseFailed(t, m)
 		})
 	}

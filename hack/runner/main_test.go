@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
@@ -26,7 +27,7 @@ func must(t *testing.T, err error) {
 // builtImage returns the image that the lane was started with.
 func builtImage(t *testing.T) *image.Output {
 	t.Helper()
-	built, err := image.Load(os.Getenv("CAIRN_IMAGES"))
+	built, err := image.Load(os.Getenv(lane.ImagesVariable))
 	if err != nil {
 		t.Fatal(err)
 	}

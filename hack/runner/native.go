@@ -33,6 +33,7 @@ type NativeOptions struct {
 	// with slots.
 	Root, Disk, Cmdline string
 	WritableRoot        bool // see nodens.Config
+	CPUPercent          int  // see nodens.Config
 }
 
 // Native is a machine in namespaces of this one.
@@ -63,7 +64,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	m := &Native{o: o, console: NewConsole(o.Console), powerOn: time.Now(), done: make(chan struct{})}
 	m.node, err = nodens.Start(ctx, nodens.Config{
 		Tree: cmp.Or(o.Root, built.Tree), Disk: o.Disk, Cmdline: o.Cmdline, StateDir: state, Name: o.Name, Address: o.Address, Address6: o.Address6,
-		Console: m.console, ConsoleIn: o.Input, Seed: files, WritableRoot: o.WritableRoot,
+		Console: m.console, ConsoleIn: o.Input, Seed: files, WritableRoot: o.WritableRoot, CPUPercent: o.CPUPercent,
 	})
 	if err != nil {
 		return nil, err

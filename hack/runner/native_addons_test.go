@@ -45,7 +45,8 @@ type addonShop struct {
 
 // TestNativeAddons gives a new cluster one manifest that needs every add-on, tries each, and switches all off and on.
 func TestNativeAddons(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	hub := fleetSpec{name: "hub", address: "10.88.0.81", address6: "fd00:88::81", config: podNetwork{backend: "vxlan", dual: true}.config()}
 	till := agent("till", "10.88.0.82", "https://10.88.0.81:6443")
 	mirror := startMirror(t, "docker.io", shopImages(t))
@@ -247,7 +248,7 @@ func (s *addonShop) testLoadBalancer(t *testing.T) {
 	shows(t, s.server, "kubectl get service local", ` 10\.88\.0\.82 `)
 	serves(t, "10.88.0.82:81")
 	shows(t, s.server, "kubectl logs deploy/shop --tail 1", `10\.88\.0\.1\]`)
-	shows(t, s.server, "cairnctl status", "^Unhealthy: .*Service default/ssh: Not published")
+	showsStatus(t, s.server, "^Unhealthy: .*Service default/ssh: Not published")
 	does(t, s.server, "kubectl delete service ssh twin")
 }
 
@@ -263,7 +264,7 @@ func (s *addonShop) testCharts(t *testing.T) {
 		"apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: prices}\nspec: {chart: /none, targetNamespace: default}")
 	does(t, s.server, "kubectl -n kube-system wait helmchart/prices --for condition=Failed && kubectl -n kube-system delete helmchart prices && "+prices)
 	does(t, s.server, "kubectl delete helmchart prices")
-	shows(t, s.server, prices, "NotFound")
+	showsError(t, s.server, prices, "NotFound")
 }
 
 func (s *addonShop) testManifests(t *testing.T) {
@@ -291,7 +292,7 @@ func (s *addonShop) testRestarts(t *testing.T) {
 		nslookup -type=a -retry=1 shop.default.svc.cluster.local >/dev/null && echo answered || echo lost; usleep 5000; done) >/data/queries 2>&1 &`))
 	does(t, s.agent, "cairnctl restart node")
 	does(t, s.server, "cairnctl restart control")
-	shows(t, s.server, "cairnctl status", "^Healthy")
+	showsStatus(t, s.server, "^Healthy")
 	s.restartServer(t, "")
 	out := does(t, s.agent, "cd /var/lib/cairn/storage/*_default_sales && touch stop && sort queries | uniq -c")
 	if t.Log(out); strings.Contains(out, "lost") || !strings.Contains(out, "answered") {
@@ -317,10 +318,17 @@ func (s *addonShop) restartServer(t *testing.T, disable string) {
 	does(t, s.server, "cat > /var/lib/cairn/config.d/off.yaml", "cairn: {cluster: {disable: ["+disable+"]}}")
 	s.kill("hub")
 	s.server = s.mustStart(s.specs["hub"])
-	shows(t, s.server, "cairnctl status", "^Healthy")
+	showsStatus(t, s.server, "^Healthy")
+}
+
+// maySwitch declares the restarts by which the machines follow a switch of add-ons.
+func (s *addonShop) maySwitch(t *testing.T) {
+	mayRestart(t, "hub", "node")
+	mayRestart(t, "till", "node")
 }
 
 func (s *addonShop) testSwitching(t *testing.T) {
+	s.maySwitch(t)
 	s.restartServer(t, "coredns, metrics-server, servicelb, local-storage, network-policy, helm, traefik")
 	shows(t, s.server, "kubectl get -A -o name services,deployments,storageclasses,ingressclasses,apiservices,clusterroles,addons | "+
 		"grep -E '/cairn[:-]|traefik|kube-dns$|local-path|metrics' | grep -vE 'system:kube-dns|cairn:machine-(view|operate|admin)$' | xargs",
@@ -329,8 +337,8 @@ func (s *addonShop) testSwitching(t *testing.T) {
 	shows(t, s.server, "kubectl -n kube-system get addon cairn-helm cairn-gateway-crds", `(?s)helmchartconfigs\.helm.* httproutes\.gateway`)
 	shows(t, s.server, "kubectl get service shop", "<pending>")
 	for _, m := range []*Native{s.server, s.agent} {
-		shows(t, m, "{ ps; ip address; nft list tables; } | grep -cE 'cairn-kube [d]ns|10[.]43.0.10|cairn-[d]ns|cairn-[p]olicies'", "^0$")
-		shows(t, m, "cairnctl status", "^Healthy")
+		shows(t, m, "{ ps; ip address; nft list tables; }"+countLines("cairn-kube [d]ns|10[.]43.0.10|cairn-[d]ns|cairn-[p]olicies"), "^0$")
+		showsStatus(t, m, "^Healthy")
 	}
 	s.restartServer(t, "")
 	serves(t, "10.88.0.81:8080")
@@ -342,7 +350,7 @@ func (s *addonShop) testVolumes(t *testing.T) {
 	does(t, s.server, "kubectl delete pods -l app=shop")
 	shows(t, s.server, inPod("deploy/shop", "cat /data/sold"), "^12 rolls$")
 	shows(t, s.agent, "cairnctl volumes", `default +sales +0\.\d MiB +pvc-`)
-	shows(t, s.server, "kubectl --as system:node:hub --as-group system:nodes delete pv --all --dry-run=server", "only local volumes of its own")
+	showsError(t, s.server, "kubectl --as system:node:hub --as-group system:nodes delete pv --all --dry-run=server", "only local volumes of its own")
 	does(t, s.server, "echo '# closed' > "+manifests+"shop.yaml")
 	shows(t, s.server, "kubectl -n kube-system get addon shop", "Applied .*PersistentVolumeClaim default/sales")
 	does(t, s.server, "kubectl delete pvc sales")
@@ -352,8 +360,7 @@ func (s *addonShop) testVolumes(t *testing.T) {
 
 // TestNativeVirtualIP cuts the power of the server that has the virtual IP.
 func TestNativeVirtualIP(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/kube/addons/virtualip")
+	lane.Long(t, 1, lane.Native)
 	const url, address = "https://10.88.0.84:6443", "10.88.0.89"
 	specs := []fleetSpec{first("one", "10.88.0.84"), server("two", "10.88.0.85", url), server("three", "10.88.0.86", url)}
 	for i := range specs {

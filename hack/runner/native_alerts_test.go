@@ -41,7 +41,7 @@ type watchedShop struct {
 
 // TestNativeAlerts sets up Prometheus as the manual says, with its rules, and looks at what head office sees.
 func TestNativeAlerts(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 8, lane.Native)
 	till := agent("till", "10.88.0.202", watchedURL)
 	till.upgrades(t, builtImage(t), "health: {settle: 5m}") // a release stays on trial until the test ends that
 	// The kubelet remembers a login for minutes. That would hide whether it can be scraped while the store has no quorum.
@@ -54,11 +54,11 @@ func TestNativeAlerts(t *testing.T) {
 	s.headOffice = s.startHeadOffice(t, prometheus)
 	office := s.machine("office")
 	for _, name := range []string{"office", "till"} {
-		shows(t, s.machine(name), "cairnctl status", "^Healthy")
+		showsStatus(t, s.machine(name), "^Healthy")
 	}
 	fakeCard(t, office, "echo 0x03 0x09 > life_time; echo 0x02 > pre_eol_info")
 	fakeCard(t, s.machine("till"), "true")
-	does(t, office, "set -e\n"+s.example(t, "kubectl create clusterrolebinding"))
+	does(t, office, s.example(t, "kubectl create clusterrolebinding"))
 	does(t, office, "kubectl label namespace monitoring pod-security.kubernetes.io/enforce=privileged") // for the program's hostPath
 	// A shorter interval would also shorten the scrape's timeout.
 	faster := strings.NewReplacer("1m", "10s", "https://prometheus.example.com/api/v1/write", s.headOffice+"/api/v1/write\n  queue_config: {batch_send_deadline: 1s}")
@@ -80,7 +80,7 @@ func TestNativeAlerts(t *testing.T) {
 // fakeCard replaces a machine's disks in sysfs by a card of 1 MiB with 3 written sectors. script writes the files of its hardware.
 func fakeCard(t *testing.T, m Machine, script string) {
 	t.Helper()
-	does(t, m, "set -e; mount -t tmpfs tmpfs /sys/class/block; mkdir -p /sys/class/block/mmcblk0/device; cd /sys/class/block/mmcblk0; "+
+	does(t, m, "mount -t tmpfs tmpfs /sys/class/block; mkdir -p /sys/class/block/mmcblk0/device; cd /sys/class/block/mmcblk0; "+
 		"echo DEVTYPE=disk > uevent; echo 2048 > size; echo 0 0 0 0 1 0 3 0 > stat; cd device; "+script)
 }
 
@@ -200,7 +200,7 @@ func (s watchedShop) testValues(t *testing.T) {
 	} {
 		s.sees(t, "max by (device, name, node) ("+metric+")", want...)
 	}
-	shows(t, s.machine("office"), "cairnctl status | grep ^Wear", "^Wear +mmcblk0 has used 80% of its rated life, and most of its spare blocks: replace it$")
+	showsStatus(t, s.machine("office"), "(?m)^Wear +mmcblk0 has used 80% of its rated life, and most of its spare blocks: replace it$")
 	for _, c := range []struct{ node, name, kind, file string }{
 		{"office", pki.ServerCA, "ca", pki.CertFile("/var/lib/cairn/server/tls", pki.ServerCA)},
 		{"till", pki.KubeletClient, "leaf", pki.PairFile("/var/lib/cairn/node/tls", pki.KubeletClient)},
@@ -258,7 +258,7 @@ func (s watchedShop) testOperator(t *testing.T) {
   spec: {group: monitoring.coreos.com, scope: Namespaced, names: {kind: PrometheusRule, plural: prometheusrules},
     versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`)
 	shows(t, office, "kubectl get prometheusrules", "No resources found")
-	does(t, office, "set -e; cd /usr/share/doc/cairn"+s.example(t, "kind: PrometheusRule"))
+	does(t, office, "cd /usr/share/doc/cairn"+s.example(t, "kind: PrometheusRule"))
 	file, err := os.ReadFile(filepath.Join(s.manual, monitoring.RulesFile))
 	must(t, err)
 	var want, got any
@@ -285,7 +285,6 @@ func (s watchedShop) testSilentParts(t *testing.T) {
 }
 
 func (s watchedShop) testRollback(t *testing.T) {
-	lane.Long(t, "pkg/kube/node/exporter", "pkg/upgrade/history")
 	r := newBridgeReleases(t, vary(t, builtImage(t), variant.Variant{Version: nextVersion}))
 	restart := func(command string) {
 		till := s.machine("till")
@@ -311,7 +310,6 @@ func (s watchedShop) testMachineOff(t *testing.T) {
 
 // testQuorum adds two members to the store, and switches them off one after the other.
 func (s watchedShop) testQuorum(t *testing.T) {
-	lane.Long(t, "pkg/kube/node/exporter", "pkg/store/cluster")
 	witness := server("witness", "10.88.0.204", watchedURL)
 	witness.config = strings.Replace(witness.config, "role: server", "role: witness", 1)
 	s.mustStart(server("backroom", "10.88.0.203", watchedURL))

@@ -35,8 +35,7 @@ const renewals = 3
 // TestNativeCertificates gives all certificates a life of minutes, and runs watches, logs and exec sessions through their
 // renewals without an error or a gap. An agent that had no power while its certificates ended comes back.
 func TestNativeCertificates(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/nodecert")
+	lane.Long(t, 10, lane.Native)
 	const url = "https://10.88.0.51:6443"
 	brief := func(s fleetSpec) fleetSpec {
 		s.config = strings.TrimSuffix(s.config, "}\n") + fmt.Sprintf(", cluster: {certificate_life: %s}}\n", shortLife)

@@ -30,8 +30,7 @@ type chartShop struct {
 // TestNativeCharts gives a server charts and manifests that fail, wait or warn, and expects each to stay alone with its trouble, and the
 // status to name it.
 func TestNativeCharts(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/kube/addons", "pkg/kube/diagnosis", "pkg/kube/podsecurity")
+	lane.Long(t, 6, lane.Native)
 	f := newFleet(t, first("hub", "10.88.0.31"))
 	f.startAll()
 	s := chartShop{f.machine("hub"), packedChart(t, "stuck")}
@@ -51,13 +50,14 @@ func TestNativeCharts(t *testing.T) {
 
 func (s chartShop) healthy(t *testing.T) {
 	t.Helper()
-	shows(t, s, "cairnctl status > /tmp/status && cairnctl cluster status > /dev/null && ! grep WORKLOADS /tmp/status && echo fine; cat /tmp/status", "^fine")
+	shows(t, s, "cairnctl cluster status >/dev/null; cairnctl status"+countLines("WORKLOADS"), "^0$")
 }
 
 // unhealthy waits until the verdict matches, and both commands exit with 1.
 func (s chartShop) unhealthy(t *testing.T, verdict string) {
 	t.Helper()
-	t.Log(shows(t, s, "cairnctl status > /tmp/status; a=$?; cairnctl cluster status > /dev/null 2>&1; echo $a $?; head -1 /tmp/status", "^1 1\nUnhealthy: "+verdict))
+	showsStatus(t, s, "^Unhealthy: "+verdict)
+	showsError(t, s, "cairnctl cluster status", "exit 1$")
 }
 
 func helmChart(name, spec string) string {
@@ -83,12 +83,12 @@ func (s chartShop) testWaiting(t *testing.T) {
 	shows(t, s, word("healthy"), "^bread$")
 	t.Logf("installed behind two waiting charts after %.0f s", time.Since(begin).Seconds())
 	shows(t, s, condition("a-stuck", "Waiting"), "waits for the hook Job default/a-stuck-hook: the node hub lacks the image cairn.local/missing:1")
-	shows(t, s, "cairnctl status", "HelmChart default/b-stuck: Helm waits for the hook")
-	t.Log("a waiting Helm:", does(t, s, "grep -h RssAnon /proc/$(ps | awk '/[h]elm upgrade/ {print $1; exit}')/status"))
+	showsStatus(t, s, "HelmChart default/b-stuck: Helm waits for the hook")
+	t.Log("a waiting Helm:", does(t, s, "grep -h RssAnon /proc/$(ps | awk '/[h]elm upgrade/ && !n++ {print $1}')/status"))
 	does(t, s, "kubectl apply -f -", s.chart("a-stuck", "set: {word: mended}"))
 	shows(t, s, word("a-stuck"), "^mended$")
 	does(t, s, "kubectl delete helmcharts --all")
-	shows(t, s, "kubectl get jobs,pods,secrets; ps | grep -c '[h]elm '", "^No resources found.*\n0$")
+	shows(t, s, "kubectl get jobs,pods,secrets; ps"+countLines("[h]elm "), "^No resources found.*\n0$")
 	s.healthy(t)
 }
 
@@ -100,7 +100,7 @@ func (s chartShop) testPodSecurity(t *testing.T) {
 	shows(t, s, condition("fluent", "Warning"), "^would violate PodSecurity.*hostPath")
 	s.unhealthy(t, "DaemonSet logs/fluent: its pods are refused: violates PodSecurity.*`"+label+"`")
 	does(t, s, "cat > "+manifests+"agent.yaml", deployment)
-	shows(t, s, "cairnctl status", "Addon agent: Deployment logs/agent: would violate PodSecurity.*"+label)
+	showsStatus(t, s, "Addon agent: Deployment logs/agent: would violate PodSecurity.*"+label)
 	shows(t, s, "kubectl -n logs events --for daemonset/fluent", `\(x\d+ over`) // by now its controller pauses for long
 	does(t, s, label)
 	shows(t, s, "kubectl -n logs get daemonset fluent -o jsonpath={.metadata.annotations}", "namespace-version")
@@ -118,7 +118,7 @@ func (s chartShop) testMissingImage(t *testing.T) {
 	s.unhealthy(t, why)
 	shows(t, s, "kubectl events --for ingress/web", "NotServed .*"+why)
 	// It is no reason to roll back or to restart.
-	shows(t, s, "cairnctl status | grep -c '^Health  *[^a ]'", "^0$")
+	lacks(t, showsStatus(t, s, "^Unhealthy"), `(?m)^Health +[^a ]`)
 	does(t, s, "kubectl apply -f -", `{apiVersion: helm.cattle.io/v1, kind: HelmChartConfig, metadata: {name: traefik, namespace: kube-system},
   spec: {valuesContent: "deployment: {replicas: 0}"}}`)
 	s.healthy(t)
@@ -136,9 +136,9 @@ func (s chartShop) testClaimsAndAPIs(t *testing.T) {
 		fmt.Sprintf(claim, "longhorn", "accessModes: [ReadWriteOnce], storageClassName: longhorn"), fmt.Sprintf(pod, "longhorn"),
 		`{apiVersion: apiregistration.k8s.io/v1, kind: APIService, metadata: {name: v1.shop.test}, spec: {group: shop.test, version: v1,
   groupPriorityMinimum: 100, versionPriority: 1, insecureSkipTLSVerify: true, service: {namespace: default, name: gone}}}`)
-	shows(t, s, "cairnctl status", "Pod default/shared: its claim shared gets no volume: .*cannot be ReadWriteMany")
-	shows(t, s, "cairnctl status", `Pod default/longhorn: its claim longhorn gets no volume: .*"longhorn" not found`)
-	shows(t, s, "cairnctl status", "APIService v1.shop.test: it is not available: .*gone")
+	showsStatus(t, s, "Pod default/shared: its claim shared gets no volume: .*cannot be ReadWriteMany")
+	showsStatus(t, s, `Pod default/longhorn: its claim longhorn gets no volume: .*"longhorn" not found`)
+	showsStatus(t, s, "APIService v1.shop.test: it is not available: .*gone")
 	does(t, s, "kubectl delete apiservice v1.shop.test && kubectl delete pod,pvc shared longhorn")
 	s.healthy(t)
 }
@@ -152,7 +152,7 @@ func (s chartShop) testManifests(t *testing.T) {
 	const values = "kubectl get deployments -l a=two -o jsonpath={..env[1].value}"
 	shows(t, s, values, "^two two$")
 	s.unhealthy(t, "Addon bad: document 1: .*Fix or delete /var/lib/cairn/server/manifests/bad.yaml on hub")
-	shows(t, s, "cairnctl status", `Addon git-db-app: Deployment db: .*hides previous definition of "A"`)
+	showsStatus(t, s, `Addon git-db-app: Deployment db: .*hides previous definition of "A"`)
 	does(t, s, "cat > /data/git/db/app.yaml", fmt.Sprintf(twice, "db", "three"))
 	does(t, s, "echo '# nothing' > /data/git/web/app.yaml")
 	shows(t, s, values, "^three$") // also while bad.yaml fails
@@ -186,7 +186,7 @@ func (s chartShop) testRepositories(t *testing.T) {
 	oci := fmt.Sprint("10.88.0.1:", registryPort)
 
 	does(t, s, "mkdir -p /srv/charts && cd /srv/charts && echo "+s.stuck+" | base64 -d > stuck-1.0.0.tgz && helm repo index . && cat > /tmp/ca.pem", string(certificate))
-	shows(t, s, "helm push /srv/charts/stuck-1.0.0.tgz oci://"+oci+"/charts --ca-file /tmp/ca.pem --username shop --password se,cret", "Pushed")
+	answers(t, s, "helm push /srv/charts/stuck-1.0.0.tgz oci://"+oci+"/charts --ca-file /tmp/ca.pem --username shop --password se,cret", "Pushed")
 	files := http.FileServer(http.Dir(fmt.Sprintf("/proc/%d/root/srv/charts", s.PID())))
 	repo := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, password, _ := r.BasicAuth(); password != "se,cret" {
@@ -233,7 +233,7 @@ func (s chartShop) testPolicies(t *testing.T) {
 	uid := shows(t, s, "kubectl get configmap reinstall -o jsonpath={.metadata.uid}", "^[0-9a-f-]{36}$")
 	shows(t, s, "kubectl get configmap reinstall -o jsonpath={.metadata.uid} | grep -v "+uid, "^[0-9a-f-]{36}$")
 	shows(t, s, "helm history abort | grep -c failed", "^1$")
-	shows(t, s, word("foreign"), "NotFound")
+	showsError(t, s, word("foreign"), "NotFound")
 	does(t, s, "kubectl delete helmcharts --all")
 	s.healthy(t)
 }
@@ -268,7 +268,8 @@ func (s chartShop) testPaths(t *testing.T) {
 	}
 	does(t, s, "kubectl -n kube-system apply -f -", fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: paths}, spec: {securityContext: {runAsUser: 0},
   containers: [{name: c, image: "cairn.local/hello:1", volumeMounts: [%s]}], volumes: [%s]}}`, strings.Join(mounts, ", "), strings.Join(volumes, ", ")))
-	shows(t, s, inPod("-n kube-system paths", "test -S /v2/containerd.sock && grep -c client-key-data /v3 && ls /v4 && touch /v7/a /v8/a /v9/a && echo written"),
+	shows(t, s, inPod("-n kube-system paths", "echo runs"), "runs$")
+	answers(t, s, inPod("-n kube-system paths", "test -S /v2/containerd.sock && grep -c client-key-data /v3 && ls /v4 && touch /v7/a /v8/a /v9/a && echo written"),
 		"^1\n10-cairn.conflist\nwritten$")
 }
 

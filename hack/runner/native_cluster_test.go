@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
@@ -23,13 +25,14 @@ const (
 	secondURL = "https://10.88.0.12:6443"
 )
 
-// TestNativeCluster forms a cluster of three servers and two agents from one cloud-config each, uses it, takes its
+// TestNativeCluster forms a cluster of three servers and an agent from one cloud-config each, uses it, takes its
 // first server away for good, and cuts the power of all at once.
 func TestNativeCluster(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	f := newFleet(t,
 		first("shop-1", "10.88.0.11"), server("shop-2", "10.88.0.12", firstURL), server("shop-3", "10.88.0.13", firstURL),
-		agent("till-1", "10.88.0.21", firstURL), agent("till-2", "10.88.0.22", firstURL))
+		agent("scale", "10.88.0.21", firstURL))
 	begin := time.Now()
 	f.startAll()
 	c := f.access(within(t, 3*time.Minute), t, "shop-1")
@@ -47,46 +50,46 @@ func TestNativeCluster(t *testing.T) {
 	t.Run("power cut of all", func(t *testing.T) { testPowerCutOfAll(t, f) })
 }
 
-// testForms expects five Ready nodes, three voters and a Deployment on all of them.
+// testForms expects four Ready nodes, three voters and a Deployment on all of them.
 func testForms(t *testing.T, f *fleet, c *Cluster, begin time.Time) {
 	ctx := within(t, 4*time.Minute)
 	offset := time.Since(begin)
-	for name, at := range waitReady(ctx, t, c, "shop-1", "shop-2", "shop-3", "till-1", "till-2") {
+	for name, at := range waitReady(ctx, t, c, "shop-1", "shop-2", "shop-3", "scale") {
 		t.Logf("%s Ready %.1f s after power-on", name, (offset + at).Seconds())
 	}
 	f.waitVoters(ctx, t, "shop-1", "shop-1", "shop-2", "shop-3")
 	t.Logf("three voters %.1f s after power-on", time.Since(begin).Seconds())
-	deploySpread(ctx, t, c, "spread", 10)
-	pods := waitPods(ctx, t, c, "spread", 10)
-	t.Logf("10 pods ready on %d nodes %.1f s after power-on", len(pods), time.Since(begin).Seconds())
-	if len(pods) != 5 {
-		t.Errorf("the Deployment is on %d nodes; want all 5", len(pods))
+	deploySpread(ctx, t, c, "spread", 8)
+	pods := waitPods(ctx, t, c, "spread", 8)
+	t.Logf("8 pods ready on %d nodes %.1f s after power-on", len(pods), time.Since(begin).Seconds())
+	if len(pods) != 4 {
+		t.Errorf("the Deployment is on %d nodes; want all 4", len(pods))
 	}
 }
 
 // testPodNetwork asks pods on other nodes from pods and from nodes, and through the Service.
 func testPodNetwork(t *testing.T, f *fleet, c *Cluster) {
 	ctx := within(t, 2*time.Minute)
-	pods := waitPods(ctx, t, c, "spread", 10)
+	pods := waitPods(ctx, t, c, "spread", 8)
 	service, err := c.CoreV1().Services(namespace).Get(ctx, "spread", metav1.GetOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	fetch := "/bin/busybox wget -qO- -T 5 http://%s/"
-	from := pods["till-1"]
+	from := pods["scale"]
 	for node, to := range pods {
 		line := fmt.Sprintf(fetch, to.Status.PodIP+":8080")
 		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+line); !strings.Contains(out, HelloText) {
-			t.Errorf("the pod on till-1 gets from the pod on %s: %q", node, out)
+			t.Errorf("the pod on scale gets from the pod on %s: %q", node, out)
 		}
 		if out := f.run(ctx, t, "shop-2", "wget -qO- -T 5 http://"+to.Status.PodIP+":8080/"); !strings.Contains(out, HelloText) {
 			t.Errorf("node shop-2 gets from the pod on %s: %q", node, out)
 		}
 	}
-	waitService(t, f.machine("till-1"), service.Spec.ClusterIP)
+	waitService(t, f.machine("scale"), service.Spec.ClusterIP)
 	for range 5 {
 		if out := f.run(ctx, t, "shop-1", "kubectl exec "+from.Name+" -- "+fmt.Sprintf(fetch, service.Spec.ClusterIP)); !strings.Contains(out, HelloText) {
-			t.Errorf("the pod on till-1 gets from the Service: %q", out)
+			t.Errorf("the pod on scale gets from the Service: %q", out)
 		}
 	}
 }
@@ -94,11 +97,11 @@ func testPodNetwork(t *testing.T, f *fleet, c *Cluster) {
 // testFirewalledKubelet drops what comes to an agent's kubelet port and uses everything that needs the kubelet.
 func testFirewalledKubelet(t *testing.T, f *fleet, c *Cluster) {
 	ctx := within(t, 2*time.Minute)
-	link := f.machine("till-2").node.Link()
+	link := f.machine("scale").node.Link()
 	if err := link.FirewallPort(10250); err != nil {
 		t.Fatal(err)
 	}
-	pod := waitPods(ctx, t, c, "spread", 10)["till-2"]
+	pod := waitPods(ctx, t, c, "spread", 8)["scale"]
 	for _, name := range []string{"shop-1", "shop-2", "shop-3"} {
 		if out := f.run(ctx, t, name, "kubectl exec "+pod.Name+" -- /bin/busybox echo from-inside"); !strings.Contains(out, "from-inside") {
 			t.Errorf("exec by %s: %q", name, out)
@@ -127,17 +130,16 @@ func testFirewalledKubelet(t *testing.T, f *fleet, c *Cluster) {
 	_ = forward.Wait() // It was told to end.
 }
 
-// testDeclared changes what an agent's own configuration does not own, and finds it as it was.
+// testDeclared gives the agent a label and a taint in its configuration, and takes them out again. A label set by hand stays.
 func testDeclared(t *testing.T, f *fleet, c *Cluster) {
-	ctx := within(t, time.Minute)
-	f.run(ctx, t, "shop-1", "kubectl label node till-1 shelf=7")
-	node, err := c.CoreV1().Nodes().Get(ctx, "shop-2", metav1.GetOptions{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, ok := node.Labels["node-role.kubernetes.io/control-plane"]; !ok {
-		t.Errorf("shop-2 is not labelled as a server: %v", node.Labels)
-	}
+	ctx, scale := within(t, 2*time.Minute), f.machine("scale")
+	does(t, f.machine("shop-1"), "kubectl label node scale by-hand=stays")
+	own := does(t, scale, "cat /var/lib/cairn/config.yaml")
+	does(t, scale, "cairnctl config apply -", edited(t, own, "cairn:\n", "cairn:\n  labels: {shelf: '7'}\n  taints: ['wet:PreferNoSchedule']\n"))
+	waitDeclared(ctx, t, c, "scale", map[string]string{"shelf": "7"}, []corev1.Taint{{Key: "wet", Effect: corev1.TaintEffectPreferNoSchedule}})
+	does(t, scale, "cairnctl config apply -", own)
+	waitDeclared(ctx, t, c, "scale", nil, nil)
+	shows(t, f.machine("shop-1"), "kubectl get nodes -l node-role.kubernetes.io/control-plane -o name | xargs", "^node/shop-1 node/shop-2 node/shop-3$")
 }
 
 // testRefusals starts machines that must not come in, and reads the reason on their console and in their status.
@@ -150,49 +152,28 @@ func testRefusals(t *testing.T, f *fleet) {
 	}
 	wrongHash := "K10" + strings.Repeat("0", len(hash)-3) + "::" + rest
 	expired := strings.TrimSpace(f.run(ctx, t, "shop-1", "cairnctl token create --role agent --ttl 1s"))
-	for _, tt := range []struct{ name, config, want string }{
-		{"wrong secret", "server_url: " + secondURL + ", token: not-the-secret-of-this-shop", `token`},
-		{"wrong CA", "server_url: " + secondURL + ", token: \"" + wrongHash + "\"", `another cluster`},
-		{"expired token", "server_url: " + secondURL + ", token: \"" + expired + "\"", `expired`},
-		{"agent token for a server", "role: server, server_url: " + secondURL + ", token: \"" + text + "\"", `role|server`},
-	} {
+	refusals := []struct{ name, config, want string }{
+		{"wrong secret", "cairn: {server_url: " + secondURL + ", token: not-the-secret-of-this-shop}", `does not accept the token`},
+		{"wrong CA", fmt.Sprintf("cairn: {server_url: %s, token: %q}", secondURL, wrongHash), `belongs to another cluster`},
+		{"expired token", fmt.Sprintf("cairn: {server_url: %s, token: %q}", secondURL, expired), `the token \S+ expired at`},
+		{"agent token for a server", fmt.Sprintf("cairn: {role: server, server_url: %s, token: %q}", secondURL, text), `admits agents only`},
+		{"two machines of one name", "hostname: scale\n" + agent("", "", secondURL).config, `two nodes with one name`},
+	}
+	var strangers []*Native // all start at once, because the console has a new reason only every 10 s
+	for i, tt := range refusals {
+		m := f.mustStart(fleetSpec{name: fmt.Sprint("stranger-", i), address: fmt.Sprint("10.88.0.", 31+i), config: tt.config})
+		defer f.kill(m.Name())
+		strangers = append(strangers, m)
+	}
+	for i, tt := range refusals {
 		t.Run(tt.name, func(t *testing.T) {
-			name := "stranger"
-			s := fleetSpec{name: name, address: "10.88.0.31", config: "cairn: {" + tt.config + "}\n"}
-			m := f.mustStart(s)
-			defer func() { f.kill(name) }()
-			l, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`join.*`+tt.want), 0)
-			if err != nil {
-				t.Fatal(err)
-			}
+			l, _, err := strangers[i].Console().Wait(ctx, regexp.MustCompile(`supervise: join: .*`+tt.want), 0)
+			must(t, err)
 			t.Logf("console: %s", l.Text)
-			if out := f.run(ctx, t, name, "cairnctl status; true"); !regexp.MustCompile(tt.want).MatchString(out) {
-				t.Errorf("cairnctl status does not tell:\n%s", out)
-			}
-			if out, err := m.Run(ctx, "ls /var/lib/cairn/node/membership.json"); err == nil {
-				t.Errorf("a machine that was refused is half joined: %s", out)
-			}
+			showsStatus(t, strangers[i], "^Unhealthy.*"+tt.want)
+			fails(t, strangers[i], "ls /var/lib/cairn/node/membership.json", "No such file")
 		})
 	}
-	t.Run("two machines of one name", func(t *testing.T) {
-		s := agent("till-1", "10.88.0.32", secondURL)
-		m, err := StartNative(t.Context(), builtImage(t), NativeOptions{
-			Name: "impostor", Address: mustPrefix(s.address), State: t.TempDir(), Config: []byte("hostname: till-1\n" + s.config),
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer func() {
-			if err := m.Kill(); err != nil {
-				t.Error(err)
-			}
-		}()
-		l, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`join.*till-1`), 0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Logf("console: %s", l.Text)
-	})
 }
 
 // testFirstServerLost takes the first server away for good, and puts another machine in its place.
@@ -222,13 +203,13 @@ func testFirstServerLost(t *testing.T, f *fleet) {
 	begin := time.Now()
 	f.run(ctx, t, "shop-2", "kubectl delete node shop-1 --timeout=60s")
 	t.Logf("the lost server's Node was deleted in %.1f s", time.Since(begin).Seconds())
-	waitReady(ctx, t, c, "shop-2", "shop-3", "till-1", "till-2")
+	waitReady(ctx, t, c, "shop-2", "shop-3", "scale")
 	deploySpread(ctx, t, c, "after", 4)
 	waitPods(ctx, t, c, "after", 4)
 
 	begin = time.Now()
 	f.mustStart(server("shop-4", "10.88.0.14", secondURL))
-	waitReady(ctx, t, c, "shop-2", "shop-3", "shop-4", "till-1", "till-2")
+	waitReady(ctx, t, c, "shop-2", "shop-3", "shop-4", "scale")
 	f.waitVoters(ctx, t, "shop-2", "shop-2", "shop-3", "shop-4")
 	t.Logf("a new server is Ready and votes %.1f s after its power-on", time.Since(begin).Seconds())
 }
@@ -267,30 +248,52 @@ func watchWrites(ctx context.Context, t *testing.T, c *Cluster) func() time.Dura
 	}
 }
 
-// testPowerCutOfAll cuts all machines' power at once and starts them in random order.
+// testPowerCutOfAll cuts all machines' power at once and starts them in random order. The pods must serve again, on every machine.
 func testPowerCutOfAll(t *testing.T, f *fleet) {
-	names := []string{"shop-2", "shop-3", "shop-4", "till-1", "till-2"}
-	for round := range powerCuts() {
-		ctx := within(t, 5*time.Minute)
-		for _, name := range names {
-			f.kill(name)
-		}
-		rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
-		begin := time.Now()
-		for _, name := range names {
-			f.mustStart(f.specs[name])
-			select {
-			case <-ctx.Done():
-			case <-time.After(time.Duration(rand.IntN(3000)) * time.Millisecond):
-			}
-		}
-		c := f.access(ctx, t, "shop-3")
-		begun := begin.Truncate(time.Second)
-		waitFresh(ctx, t, c, begun, names...)
-		waitPods(ctx, t, c, "spread", 10)
-		f.waitVoters(ctx, t, "shop-3", "shop-2", "shop-3", "shop-4")
-		t.Logf("round %d, order %v: all Ready and workloads back after %.1f s", round+1, names, time.Since(begin).Seconds())
+	ctx, names := within(t, 5*time.Minute), []string{"shop-2", "shop-3", "shop-4", "scale"}
+	waitPods(ctx, t, f.access(ctx, t, "shop-3"), "spread", 8)
+	for _, name := range names {
+		f.kill(name)
 	}
+	rand.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
+	t.Logf("the power returns in the order %v", names)
+	begin := time.Now()
+	for _, name := range names {
+		f.mustStart(f.specs[name])
+		must(t, retry.Pause(ctx, rand.N(3*time.Second)))
+	}
+	c := f.access(ctx, t, "shop-3")
+	begun := begin.Truncate(time.Second)
+	waitFresh(ctx, t, c, begun, names...)
+	for _, pod := range waitRestarted(ctx, t, c, "spread", 8, begun) {
+		shows(t, f.machine("scale"), "wget -qO- -T 5 http://"+pod.Status.PodIP+":8080/", HelloText)
+	}
+	address := does(t, f.machine("shop-3"), "kubectl get service spread -o jsonpath={.spec.clusterIP}")
+	for _, name := range names {
+		waitService(t, f.machine(name), address)
+	}
+	f.waitVoters(ctx, t, "shop-3", "shop-2", "shop-3", "shop-4")
+	t.Logf("all are Ready and all pods serve after %.1f s", time.Since(begin).Seconds())
+}
+
+// waitRestarted waits until count pods of a Deployment are ready with containers that were started since a moment, and returns them.
+func waitRestarted(ctx context.Context, t *testing.T, c *Cluster, name string, count int, since time.Time) (fresh []corev1.Pod) {
+	t.Helper()
+	must(t, poll(ctx, "the pods of "+name+" run anew", func(ctx context.Context) (bool, error) {
+		list, err := c.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: "app=" + name})
+		if err != nil {
+			return false, err
+		}
+		fresh = slices.DeleteFunc(slices.Clone(list.Items), func(p corev1.Pod) bool {
+			if !podReady(&p) {
+				return true
+			}
+			running := p.Status.ContainerStatuses[0].State.Running
+			return running == nil || running.StartedAt.Time.Before(since)
+		})
+		return len(fresh) == count, fmt.Errorf("%d do: %s", len(fresh), podStates(list.Items))
+	}))
+	return fresh
 }
 
 // waitFresh waits until the named nodes are Ready by what their kubelets said since a moment.

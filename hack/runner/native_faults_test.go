@@ -127,8 +127,7 @@ var badLine = nodens.Impairment{Delay: 150 * time.Millisecond, Loss: 2}
 // TestNativeLinks makes links between machines fail one after the other, and expects that what needs a link stops, that
 // all else goes on, and that everything is back afterwards without a hand or a restart.
 func TestNativeLinks(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/balancer", "pkg/cluster/tunnel", "pkg/store/peer")
+	lane.Long(t, 12, lane.Native)
 	servers := []string{"post-1", "post-2", "post-3"}
 	agents := []string{"desk-1", "desk-2"}
 	const url = "https://10.88.0.41:6443"

@@ -40,8 +40,7 @@ type fluxChain struct {
 // TestNativeFlux follows the manual's page gitops.md with Flux's real controllers. It also asks the page's health check for
 // Argo CD about the same Upgrades. Compiling Flux takes some minutes at first.
 func TestNativeFlux(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t)
+	lane.Release(t, 20, lane.Native)
 	flux := buildRecipe(t, thirdparty.Flux)
 	images := map[string]v1.Image{}
 	for _, name := range fluxControllers {
@@ -121,7 +120,7 @@ func (c *fluxChain) promote(t *testing.T) {
 
 func (c *fluxChain) awaitReady(t *testing.T, commit string) {
 	for _, shop := range []string{pilotShop, otherShop} {
-		c.shows(t, shop, "kubectl -n flux-system get kustomization shop", `True +Applied revision: \w+@sha1:`+commit)
+		shows(t, c.at(shop), "kubectl -n flux-system get kustomization shop", `True +Applied revision: \w+@sha1:`+commit)
 	}
 	c.checkArgo(t, "get upgrade shop", "^Healthy 1/1 done$")
 	c.checkArgo(t, `patch upgrade shop --dry-run=server --type merge -p '{"spec":{"version":"9.0.0"}}'`, "^Progressing ")
@@ -137,7 +136,7 @@ func (c *fluxChain) awaitStalled(t *testing.T) {
 	if now := c.stable(t); now != before {
 		t.Errorf("stable has moved from %s to %s", before, now)
 	}
-	t.Log(c.shows(t, pilotShop, "kubectl -n flux-system get kustomization shop", `False .*stalled resources.*Upgrade/shop`))
+	t.Log(shows(t, c.at(pilotShop), "kubectl -n flux-system get kustomization shop", `False .*stalled resources.*Upgrade/shop`))
 	c.checkArgo(t, "get upgrade shop", "^Degraded .*pilot failed")
 }
 

@@ -11,7 +11,7 @@ import (
 
 // TestNativeOlderManifest lets write_files put an older manifest back after a power cut. No data may go with it.
 func TestNativeOlderManifest(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 3, lane.Native)
 	chart := packedChart(t, "ledger")
 	read := func(name string) string {
 		text, err := os.ReadFile("testdata/keep/" + name)
@@ -30,7 +30,7 @@ func TestNativeOlderManifest(t *testing.T) {
 	m := f.mustStart(spec)
 	shows(t, m, "kubectl get service ledger", "ClusterIP")
 	does(t, m, write, read("newer.yaml"))
-	shows(t, m, inPod("till", "echo 12 rolls > /data/sales.db && echo written"), "^written$")
+	doesInPod(t, m, "till", "echo 12 rolls > /data/sales.db")
 	does(t, m, "kubectl -n archive create -f -", claim)
 	shows(t, m, "kubectl get pvc rows-db-0 -o jsonpath={..ownerReferences}", "StatefulSet")
 	shows(t, m, "helm list -A", `(?s)ledger\s+default\s+2\s[^\n]*deployed.*reports\s+reports\s+1\s[^\n]*deployed`)
@@ -46,7 +46,7 @@ func TestNativeOlderManifest(t *testing.T) {
 	m = f.mustStart(spec)
 	// What holds no data is pruned as before.
 	for _, object := range []string{"namespace/empty", "pod/till", "pvc/scratch", "configmap/ledger"} {
-		shows(t, m, "kubectl get "+object, "NotFound")
+		showsError(t, m, "kubectl get "+object, "NotFound")
 	}
 	sameClaims(t)
 	shows(t, m, "cat /var/lib/cairn/storage/*_default_sales/sales.db", "^12 rolls$")
@@ -59,13 +59,12 @@ func TestNativeOlderManifest(t *testing.T) {
 	t.Run("the newer file comes back", func(t *testing.T) {
 		does(t, m, write, read("newer.yaml"))
 		shows(t, m, addons+" shop", "Applied$")
-		shows(t, m, addons+" cairn-chart.default.ledger", "NotFound")
+		showsError(t, m, addons+" cairn-chart.default.ledger", "NotFound")
 		shows(t, m, inPod("till", "cat /data/sales.db"), "^12 rolls$")
 		shows(t, m, "kubectl get configmap ledger -o name", "^configmap/ledger$")
 		sameClaims(t)
 	})
 	t.Run("other ways to lose a claim", func(t *testing.T) {
-		lane.Long(t, "pkg/kube/addons/deploy", "pkg/kube/addons/helm")
 		does(t, m, write, strings.NewReplacer("replicas: 1", "replicas: 0", "claim: true", "claim: true, hook: true").Replace(read("newer.yaml")))
 		shows(t, m, addons+" shop", "Failed +StatefulSet db: not applied")
 		shows(t, m, "kubectl get helmchart ledger -o jsonpath={.status}", "would delete the hook PersistentVolumeClaim default/ledger")
@@ -74,7 +73,6 @@ func TestNativeOlderManifest(t *testing.T) {
 		sameClaims(t)
 	})
 	t.Run("a failed installation", func(t *testing.T) {
-		lane.Long(t, "pkg/kube/addons/deploy", "pkg/kube/addons/helm")
 		install := func(name, values, condition string) {
 			does(t, m, "kubectl apply -f -", fmt.Sprintf("apiVersion: helm.cattle.io/v1\nkind: HelmChart\nmetadata: {name: %s}\n"+
 				"spec: {failurePolicy: reinstall, chartContent: %s, values: {%s}}", name, chart, values))
@@ -89,15 +87,14 @@ func TestNativeOlderManifest(t *testing.T) {
 		install("menu", "port: 80", "Deployed")
 		shows(t, m, "helm list", `menu\s+default\s+1\s.*deployed`)
 		does(t, m, "kubectl delete helmchart stock menu")
-		shows(t, m, uid, "NotFound")
+		showsError(t, m, uid, "NotFound")
 	})
 	t.Run("the owner deletes what was kept", func(t *testing.T) {
-		lane.Long(t, "pkg/kube/addons/deploy", "pkg/kube/addons/helm")
 		does(t, m, write, "# closed")
 		shows(t, m, addons+" shop", "Applied +StatefulSet.*HelmChart default/ledger")
 		sameClaims(t)
 		does(t, m, addons+` shop -o jsonpath='{range .status.kept[*]}{.remove}{"\n"}{end}' | sh -e`)
 		shows(t, m, "kubectl get pvc -A; helm list -Aq", "^No resources found$")
-		shows(t, m, addons+" shop", "NotFound")
+		showsError(t, m, addons+" shop", "NotFound")
 	})
 }

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
 	"github.com/cairn-os/cairn/pkg/build/image"
 )
@@ -22,8 +23,7 @@ const olderVersion = "0.0.9-dev"
 // TestNativeKubernetesUpgrade takes a cluster from one minor version of Kubernetes to the next, and one server back: both
 // versions serve the same data then. Building the older release takes a quarter of an hour at first.
 func TestNativeKubernetesUpgrade(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t)
+	lane.Release(t, 35, lane.Native)
 	built := builtImage(t)
 	older := buildOlder(t)
 	r := newBridgeReleases(t, older, built)
@@ -34,9 +34,7 @@ func TestNativeKubernetesUpgrade(t *testing.T) {
 	f.runs(ctx, t, "shop-2", built)
 
 	f.run(ctx, t, "shop-2", "cairnctl rollback --reason 'a test'")
-	f.awaitStatus(ctx, t, "shop-2", "is back", func(st upgradeStatus) bool {
-		return st.Running.Version == older.Release.Version && st.Trial == "" && st.Confirmed == st.Slot
-	})
+	awaitConfirmed(t, f.at("shop-2"), older.Release.Version, slot.A)
 	f.runs(ctx, t, "shop-2", older)
 	f.waitVoters(ctx, t, "shop-1", "shop-1", "shop-2", "shop-3")
 	c := f.access(ctx, t, "shop-2")

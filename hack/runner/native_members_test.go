@@ -24,8 +24,7 @@ const yardURL = "https://10.88.0.71:6443"
 
 // TestNativeMembers has machines of a cluster of two servers and a witness come, change, go and come back.
 func TestNativeMembers(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/join", "pkg/cluster/membership", "pkg/kube/control/nodes")
+	lane.Long(t, 6, lane.Native)
 	f := newFleet(t, first("yard-1", "10.88.0.71"), server("yard-2", "10.88.0.72", yardURL),
 		fleetSpec{name: "eye-1", address: "10.88.0.73", config: fmt.Sprintf("cairn: {role: witness, server_url: %q, token: %s}\n", yardURL, fleetToken)},
 		agent("cart-1", "10.88.0.76", yardURL), agent("cart-2", "10.88.0.77", yardURL))
@@ -124,19 +123,22 @@ func testChangedLabels(t *testing.T, f *fleet) {
 		s.config = strings.Replace(s.config, "}\n", step.config+"}\n", 1)
 		f.reboot(ctx, t, s)
 		begin := time.Now()
-		err := poll(ctx, fmt.Sprintf("%s has %v, %v", name, step.labels, step.taints), func(ctx context.Context) (bool, error) {
-			node, err := c.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-			if err != nil {
-				return false, err
-			}
-			return asDeclared(node, step.labels, step.taints)
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		waitDeclared(ctx, t, c, name, step.labels, step.taints)
 		t.Logf("labels %v and taints %v applied %.1f s after power-on", step.labels, step.taints, time.Since(begin).Seconds())
 	}
 	waitReady(ctx, t, c, name)
+}
+
+// waitDeclared waits until a Node is asDeclared.
+func waitDeclared(ctx context.Context, t *testing.T, c *Cluster, name string, labels map[string]string, taints []corev1.Taint) {
+	t.Helper()
+	must(t, poll(ctx, fmt.Sprintf("%s has %v, %v", name, labels, taints), func(ctx context.Context) (bool, error) {
+		node, err := c.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return false, err
+		}
+		return asDeclared(node, labels, taints)
+	}))
 }
 
 // asDeclared compares the labels and taints that the test uses.

@@ -25,8 +25,7 @@ type movedShop struct {
 
 // TestNativeNewRouter replaces a shop's router while its machines run, while they are off, and where multicast does not reach.
 func TestNativeNewRouter(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/discovery", "pkg/machine/responder")
+	lane.Long(t, 6, lane.Native)
 	const url = "https://hub.local:6443"
 	all := []fleetSpec{first("hub", "10.88.0.11"), server("two", "10.88.0.12", url), server("three", "10.88.0.13", url), agent("till", "10.88.0.14", url)}
 	for i := range all {
@@ -65,8 +64,7 @@ func TestNativeNewRouter(t *testing.T) {
 // TestNativeNewRouterWithWitness moves two servers and a witness to another network, and one server does not arrive. The other one
 // has a quorum only if it and the witness find each other.
 func TestNativeNewRouterWithWitness(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/discovery", "pkg/machine/responder")
+	lane.Long(t, 2, lane.Native)
 	const url = "https://office.local:6443"
 	all := []fleetSpec{first("office", "10.88.0.15"), server("spare", "10.88.0.16", url), server("eye", "10.88.0.17", url)}
 	all[2].config = strings.Replace(all[2].config, "role: server", "role: witness", 1)
@@ -81,7 +79,8 @@ func TestNativeNewRouterWithWitness(t *testing.T) {
 	s.router.serve(2, all...)
 	s.mustStart(all[2])
 	office := s.mustStart(all[0])
-	shows(t, office, "kubectl create configmap moved; kubectl get configmaps", "moved  ")
+	shows(t, office, "kubectl get --raw /readyz", "^ok$")
+	answers(t, office, "kubectl create configmap moved; kubectl get configmaps", "moved  ")
 	t.Logf("the cluster writes %.0f s after power-on", time.Since(office.PowerOn()).Seconds())
 }
 
@@ -119,7 +118,7 @@ func (s *movedShop) works(t *testing.T, since time.Time) {
 	}
 	t.Logf("all machines serve the application after %.0f s", time.Since(since).Seconds())
 	for _, spec := range s.all {
-		shows(t, s.machine(spec.name), "cairnctl status", "^Healthy")
+		showsStatus(t, s.machine(spec.name), "^Healthy")
 	}
 	shows(t, s.machine("hub"), inPod("deploy/web", "nslookup -type=a printer.example.com."), fmt.Sprintf(`192\.0\.2\.%d`, s.router.network.Addr().As4()[2]))
 }
@@ -227,7 +226,7 @@ func (s *movedShop) testWithoutMulticast(t *testing.T) {
 	s.startAll()
 	// The addresses of the earlier networks may be listed too: Kubernetes keeps an API server's endpoint until its lease ends.
 	for _, name := range []string{"two", "till"} {
-		shows(t, s.machine(name), "cairnctl status", `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at (10\.88\.[12]\.\d+, )*10\.88\.3\.11.*cluster reconnect`)
+		showsStatus(t, s.machine(name), `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at (10\.88\.[12]\.\d+, )*10\.88\.3\.11.*cluster reconnect`)
 	}
 	for _, name := range []string{"two", "three", "till"} {
 		does(t, s.machine(name), "cairnctl cluster reconnect 10.88.4.11")

@@ -25,7 +25,6 @@ import (
 type podNetwork struct {
 	backend string
 	dual    bool // IPv4 and IPv6, else IPv4 alone
-	long    bool // only when there is time
 }
 
 func (n podNetwork) String() string {
@@ -47,16 +46,13 @@ func (n podNetwork) config() string {
 // TestNativeNetworks asks pods and Services from pods and nodes, on the same machine and on others, for each back-end
 // beside the one of TestNativeCluster.
 func TestNativeNetworks(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 4, lane.Native)
 	for _, n := range []podNetwork{
-		{backend: "host-gw", long: true}, {backend: "vxlan", dual: true}, {backend: "host-gw", dual: true, long: true}, {backend: "wireguard"},
+		{backend: "host-gw"}, {backend: "vxlan", dual: true}, {backend: "host-gw", dual: true}, {backend: "wireguard"},
 	} {
 		t.Run(n.String(), func(t *testing.T) {
 			if n.backend == "wireguard" {
 				requireWireguard(t)
-			}
-			if n.long {
-				lane.Long(t, "pkg/kube/podnet")
 			}
 			testNetwork(t, n)
 		})
@@ -68,7 +64,7 @@ func requireWireguard(t *testing.T) {
 	t.Helper()
 	device := &netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: "cairn-wg-probe"}}
 	if err := netlink.LinkAdd(device); err != nil {
-		t.Skipf("this machine's kernel makes no wireguard device (%v): the vm lane tests it", err)
+		t.Skipf("this machine's kernel makes no wireguard device (%v): TestVMWireGuard tests it", err)
 	}
 	if err := netlink.LinkDel(device); err != nil {
 		t.Fatal(err)

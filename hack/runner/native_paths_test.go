@@ -26,8 +26,7 @@ type oddShop struct {
 
 // TestNativeOddNetwork reaches Services and names by other ways than the node's one address and its uplink.
 func TestNativeOddNetwork(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/kube/servicenet", "pkg/kube/addons/dns", "pkg/kube/podnet", "pkg/linux/linger")
+	lane.Long(t, 5, lane.Native)
 	hub, till := first("hub", "10.88.0.21"), agent("till", "10.88.0.22", "https://10.88.1.21:6443")
 	hub.config = strings.Replace(hub.config, "{", "{cluster: {external_ip: [203.0.113.7]}, ", 1)
 	hub.dhcp, till.dhcp = true, true
@@ -173,10 +172,10 @@ func (s *oddShop) testSlowReader(t *testing.T) {
 func (s *oddShop) testBlocked(t *testing.T) {
 	till := s.machine("till")
 	does(t, till, "nft 'add table ip blocked; add chain ip blocked in { type filter hook input priority -5; }; add rule ip blocked in udp dport 8472 drop'")
-	shows(t, s.hub, "cairnctl status", "^Unhealthy: Node till: it answers at 10.88.1.22, but not in the pod network.* 8472/udp")
-	shows(t, till, "cairnctl status", "^Unhealthy: Node hub: it answers at 10.88.1.21")
+	showsStatus(t, s.hub, "^Unhealthy: Node till: it answers at 10.88.1.22, but not in the pod network.* 8472/udp")
+	showsStatus(t, till, "^Unhealthy: Node hub: it answers at 10.88.1.21")
 	does(t, till, "nft delete table ip blocked")
-	shows(t, s.hub, "cairnctl status", "^Healthy")
+	showsStatus(t, s.hub, "^Healthy")
 }
 
 func (s *oddShop) testNames(t *testing.T) {
@@ -185,7 +184,7 @@ func (s *oddShop) testNames(t *testing.T) {
 	shows(t, s.hub, inPod(pod, "cat /etc/resolv.conf"), "search .* shop.lan")
 	s.router.sh("nft 'add table ip dead; add chain ip dead in { type filter hook input priority 0; }; add rule ip dead in th dport 53 drop'")
 	defer s.router.sh("nft delete table ip dead")
-	shows(t, s.hub, "cairnctl status", `^Healthy(?s:.*)\nDNS +no answer from 10\.88\.1\.1,`)
+	showsStatus(t, s.hub, `^Healthy(?s:.*)\nDNS +no answer from 10\.88\.1\.1,`)
 	const names, want = "kubernetes.default.svc.cluster.local till", "10.43.0.1\n10.88.1.22"
 	if got := does(t, s.hub, inPod(pod, "/data/resolve "+names)); got != want {
 		t.Errorf("musl finds %q; want %q", got, want)

@@ -24,8 +24,7 @@ type rancherChain struct{ *chain }
 // TestNativeRancherFleet follows the manual's page gitops.md with Fleet's real manager, agent and charts. Compiling Fleet takes some
 // minutes at first.
 func TestNativeRancherFleet(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t)
+	lane.Release(t, 25, lane.Native)
 	fleet := buildRecipe(t, thirdparty.Fleet)
 	charts := serveFleetCharts(t, fleet)
 	c := rancherChain{newChain(t, map[string]v1.Image{
@@ -68,7 +67,7 @@ func (c rancherChain) setUpOffice(t *testing.T, charts string) {
 	does(t, office, install+" fleet fleet --set-file apiServerCA=/tmp/ca.pem --set bootstrap.enabled=false,helmops.enabled=false,apiServerURL="+office.API())
 	does(t, office, "kubectl apply -f -", gitopsExample(t, "office.yaml",
 		"https://git.example.com/shops.git", c.gitURL, "pollingInterval: 1m", "pollingInterval: 5s"))
-	c.shows(t, headOffice, "kubectl -n shops get secret join -o name", "^secret/join$")
+	shows(t, c.at(headOffice), "kubectl -n shops get secret join -o name", "^secret/join$")
 }
 
 // join writes the manual's HelmChart at head office, and copies it to a shop. See edited for pairs.
@@ -88,12 +87,12 @@ const askDeployments = `kubectl get bundledeployments -A -l fleet.cattle.io/bund
 {{end}}'`
 
 func (c rancherChain) awaitReady(t *testing.T, commit string) {
-	c.shows(t, headOffice, "kubectl -n shops get gitrepo shops", commit)
-	c.shows(t, headOffice, "kubectl -n shops get bundle shops-shop --show-labels", " 2/2 .*commit="+commit)
-	c.shows(t, headOffice, askDeployments, `^(`+commit+` true true true\s*){2}$`)
+	shows(t, c.at(headOffice), "kubectl -n shops get gitrepo shops", commit)
+	shows(t, c.at(headOffice), "kubectl -n shops get bundle shops-shop --show-labels", " 2/2 .*commit="+commit)
+	shows(t, c.at(headOffice), askDeployments, `^(`+commit+` true true true\s*){2}$`)
 }
 
 func (c rancherChain) awaitStalled(t *testing.T) {
-	c.shows(t, pilotShop, askUpgrade, "Stalled")
-	t.Log(c.shows(t, headOffice, "kubectl -n shops get gitrepo shops", `upgrade\.cairn-os\.io shop.*error.*pilot failed`))
+	shows(t, c.at(pilotShop), askUpgrade, "Stalled")
+	t.Log(shows(t, c.at(headOffice), "kubectl -n shops get gitrepo shops", `upgrade\.cairn-os\.io shop.*error.*pilot failed`))
 }

@@ -30,31 +30,32 @@ type office struct {
 
 // TestNativeRemote looks after a server and two agents that have no ssh. The process node of till-1 has never run.
 func TestNativeRemote(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	home := t.TempDir()
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", home, "-tags", strings.Replace(binaries.Tags, "cairnimage ", "", 1), "../../pkg/cmd/cairnctl")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build cairnctl: %v\n%s", err, out)
 	}
 	const url = "https://10.88.0.171:6443"
-	hub, broken := first("hub", "10.88.0.171"), agent("till-1", "10.88.0.172", url)
-	hub.config = strings.Replace(hub.config, "}", ", cluster: {audit: true}}", 1)
+	base, broken := first("base", "10.88.0.171"), agent("till-1", "10.88.0.172", url)
+	base.config = strings.Replace(base.config, "}", ", cluster: {audit: true}}", 1)
 	broken.config = strings.Replace(broken.config, "}", ", cluster: {kubelet_args: ["+brokenKubelet+"]}}", 1)
-	o := office{newFleet(t, hub, broken, agent("till-2", "10.88.0.173", url)), home}
+	o := office{newFleet(t, base, agent("till-2", "10.88.0.173", url)), home}
 	o.startAll()
-	waitReady(within(t, 3*time.Minute), t, o.access(within(t, 3*time.Minute), t, "hub"), "hub", "till-2")
-	o.write(t, "ana", does(t, o.machine("hub"), "cairnctl kubeconfig --user ana --group cairn:admins 2>/dev/null"))
+	waitReady(within(t, 3*time.Minute), t, o.access(within(t, 3*time.Minute), t, "base"), "base", "till-2")
+	o.write(t, "ana", does(t, o.machine("base"), "cairnctl kubeconfig --user ana --group cairn:admins 2>/dev/null"))
 	for _, user := range []string{"view", "operate", "nobody", "local"} {
-		o.write(t, user, o.does(t, "ana", "cairnctl --node hub kubeconfig --user "+user+" 2>/dev/null", "client-key-data"))
+		o.write(t, user, answers(t, o.as("ana"), "cairnctl --node base kubeconfig --user "+user+" 2>/dev/null", "client-key-data"))
 	}
-	does(t, o.machine("hub"), `for level in view operate; do kubectl create clusterrolebinding $level-all --clusterrole cairn:machine-$level --user $level; done
+	does(t, o.machine("base"), `for level in view operate; do kubectl create clusterrolebinding $level-all --clusterrole cairn:machine-$level --user $level; done
 		kubectl apply -f -`, `apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: one-till}
 rules: [{apiGroups: [remote.cairn-os.io], resources: [nodes/exec], resourceNames: [till-2], verbs: [create, admin]}]`)
-	does(t, o.machine("hub"), "kubectl create clusterrolebinding one-till --clusterrole one-till --user local")
+	does(t, o.machine("base"), "kubectl create clusterrolebinding one-till --clusterrole one-till --user local")
 
-	if !t.Run("mend a node", o.testMend) {
+	if !t.Run("mend a node", func(t *testing.T) { o.testMend(t, broken) }) {
 		return
 	}
 	t.Run("levels", o.testLevels)
@@ -73,40 +74,20 @@ func (o office) write(t *testing.T, name, text string) {
 	must(t, os.WriteFile(filepath.Join(o.home, name), []byte(text), 0o600))
 }
 
-func (o office) command(ctx context.Context, user, line string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, "sh", "-c", line)
-	cmd.Dir, cmd.Env = o.home, []string{"PATH=" + o.home + ":" + os.Getenv("PATH"), "KUBECONFIG=" + user}
-	return cmd
+// as returns the workstation with the kubeconfig of a user.
+func (o office) as(user string) desk {
+	return desk{ownShell{o.home, []string{"PATH=" + o.home + ":" + os.Getenv("PATH"), "KUBECONFIG=" + user}}}
 }
+
+// desk is a shell whose output lacks asides.
+type desk struct{ ownShell }
 
 // asides may come at any place: as with ssh, standard output and standard error can overtake each other.
 var asides = regexp.MustCompile(`(?m)^(warning: |Waiting for ).*\n`)
 
-// try runs a line of the shell as user, and returns an error unless its output matches pattern. If the line fails, the output
-// ends with "exit CODE".
-func (o office) try(ctx context.Context, user, line, pattern string) (string, error) {
-	out, err := o.command(ctx, user, "{ "+line+"\n} || echo exit $?").CombinedOutput()
-	out = asides.ReplaceAll(out, nil)
-	if err == nil && !regexp.MustCompile(pattern).Match(out) {
-		err = fmt.Errorf("%s runs %s, which prints\n%s\nwant %s", user, line, out, pattern)
-	}
-	return string(out), err
-}
-
-func (o office) does(t *testing.T, user, line, pattern string) string {
-	t.Helper()
-	out, err := o.try(within(t, 2*time.Minute), user, line, pattern)
-	must(t, err)
-	return out
-}
-
-// shows repeats a line until it prints pattern.
-func (o office) shows(t *testing.T, user, line, pattern string) {
-	t.Helper()
-	must(t, pollSlowly(within(t, 2*time.Minute), line, func(ctx context.Context) error {
-		_, err := o.try(ctx, user, line, pattern)
-		return err
-	}))
+func (d desk) Run(ctx context.Context, line string) (string, error) {
+	out, err := d.ownShell.Run(ctx, line)
+	return asides.ReplaceAllString(out, ""), err
 }
 
 // configOf returns the config file that a machine was given, of which head office has a copy.
@@ -115,34 +96,36 @@ func (o office) configOf(t *testing.T, name string) string {
 	return does(t, o.machine(name), "cat /var/lib/cairn/config.yaml") + "\n"
 }
 
-func (o office) testMend(t *testing.T) {
-	o.shows(t, "view", "cairnctl --node till-1 status", `(?s)^Unhealthy.*: node .*cairnctl logs node.*exit 1\n$`)
-	o.shows(t, "view", "cairnctl --node till-1 logs node", `imageGCHighThresholdPercent.* 200`)
-	o.does(t, "view", "cairnctl --node till-1 config show", brokenKubelet)
+func (o office) testMend(t *testing.T, broken fleetSpec) {
+	mayRestart(t, broken.name, "node")
+	o.mustStart(broken)
+	showsError(t, o.as("view"), "cairnctl --node till-1 status", `(?s)^Unhealthy.*: node .*cairnctl logs node.*exit 1$`)
+	shows(t, o.as("view"), "cairnctl --node till-1 logs node", `imageGCHighThresholdPercent.* 200`)
+	answers(t, o.as("view"), "cairnctl --node till-1 config show", brokenKubelet)
 
 	mended := strings.Replace(o.configOf(t, "till-1"), brokenKubelet, "image-gc-high-threshold=90", 1)
 	o.write(t, "typo.yaml", mended+"hostnam: a\n")
-	o.does(t, "ana", "cairnctl --node till-1 config apply typo.yaml", `(?s)nothing is changed.*typo.yaml:\d+: hostnam: unknown key.*exit 1`)
+	fails(t, o.as("ana"), "cairnctl --node till-1 config apply typo.yaml", `(?s)nothing is changed.*typo.yaml:\d+: hostnam: unknown key.*exit 1`)
 	o.write(t, "till-1.yaml", mended)
-	o.does(t, "ana", "cairnctl --node till-1 config apply till-1.yaml", `(?s)threshold=90.*restart: node.\n$`)
-	o.shows(t, "view", "cairnctl --node till-1 status", `^Healthy`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml", `(?s)threshold=90.*restart: node.$`)
+	shows(t, o.as("view"), "cairnctl --node till-1 status", `^Healthy`)
 
-	o.does(t, "operate", "cairnctl --node till-1 reboot", `^$`)
+	answers(t, o.as("operate"), "cairnctl --node till-1 reboot", `^$`)
 	_, _, err := o.machine("till-1").Console().Wait(within(t, time.Minute), regexp.MustCompile(`^till-1 ended: code 3`), 0)
 	must(t, err)
 	again := o.specs["till-1"] // a machine in namespaces gets its file anew at each start
 	again.config = strings.Replace(again.config, "=200", "=90", 1)
 	o.mustStart(again)
-	o.shows(t, "view", "cairnctl --node till-1 status", `^Healthy`)
-	o.does(t, "view", "cairnctl --node till-1 logs init --previous", `(?m)^Kept by .* reboot at `)
-	o.does(t, "view", "cairnctl --node till-1 support", `Saved as cairn-support-till-1-\w+\.tar\.gz\.\n$`)
-	o.does(t, "view", "tar -xzf cairn-support-*.tar.gz && cat cairn-support-*/status.txt cairn-support-*/config/show.txt",
+	shows(t, o.as("view"), "cairnctl --node till-1 status", `^Healthy`)
+	answers(t, o.as("view"), "cairnctl --node till-1 logs init --previous", `(?m)^Kept by .* reboot at `)
+	answers(t, o.as("view"), "cairnctl --node till-1 support", `Saved as cairn-support-till-1-\w+\.tar\.gz\.$`)
+	answers(t, o.as("view"), "tar -xzf cairn-support-*.tar.gz && cat cairn-support-*/status.txt cairn-support-*/config/show.txt",
 		`(?s)Host +till-1,.*image-gc-high-threshold=90`)
-	o.does(t, "view", "grep -r "+agentToken+" cairn-support-*/", `^exit 1\n$`)
+	fails(t, o.as("view"), "grep -r "+agentToken+" cairn-support-*/", `^\nexit 1$`)
 }
 
 func (o office) testLevels(t *testing.T) {
-	before := o.configOf(t, "hub")
+	before := o.configOf(t, "base")
 	for _, user := range []string{"view", "operate"} {
 		for _, line := range []string{
 			"config apply till-1.yaml --reboot", "config confirm", "reset --yes", "poweroff", "stop cairnd", // change
@@ -150,53 +133,53 @@ func (o office) testLevels(t *testing.T) {
 			"store verify /etc/shadow", "volumes /etc", "release verify /etc", "release serve /", // read a file
 			"upgrade --source file:///var/tmp", "store snapshot --output-file /etc/x", "install --config http://10.88.0.1/x", // write or run one
 		} {
-			o.does(t, user, "cairnctl --node hub "+line, `^cairnctl: this command line needs the level admin, and you have `+user+` .*\nexit 1\n$`)
+			fails(t, o.as(user), "cairnctl --node base "+line, `^cairnctl: this command line needs the level admin, and you have `+user+` .*\nexit 1$`)
 		}
-		o.does(t, user, "cairnctl --node hub logs ../../../var/log/cairn/audit", `^cairnctl: .*no log.*\nexit 1\n$`)
-		o.does(t, user, "cairnctl --node hub help ../../../../etc/passwd", `no help for`)
-		o.does(t, user, "cairnctl --node hub 'version; id'", `unknown command`)
-		o.does(t, user, "cairnctl --node hub --node till-2 poweroff", `--node works only`)
+		fails(t, o.as(user), "cairnctl --node base logs ../../../var/log/cairn/audit", `^cairnctl: .*no log.*\nexit 1$`)
+		fails(t, o.as(user), "cairnctl --node base help ../../../../etc/passwd", `no help for`)
+		fails(t, o.as(user), "cairnctl --node base 'version; id'", `unknown command`)
+		fails(t, o.as(user), "cairnctl --node base --node till-2 poweroff", `--node works only`)
 	}
-	if o.configOf(t, "hub") != before {
+	if o.configOf(t, "base") != before {
 		t.Error("the server's config file has changed")
 	}
-	o.does(t, "view", "ls", `^(?:[^s]\S*\n)+$`) // no backup, and no part of one
-	o.does(t, "view", "cairnctl --node hub restart dns", `needs the level operate`)
-	o.does(t, "operate", "cairnctl --node hub store snapshot", `^Snapshot snapshot-`)
-	o.does(t, "operate", "cairnctl --node hub rollback", `cannot be upgraded: it has no slots`)
-	o.does(t, "nobody", "cairnctl --node hub status", `(?s)"nobody" cannot create.*cairn:machine-view.*exit 1`)
-	o.does(t, "local", "cairnctl --node till-2 config apply --dry-run", `No setting differs.\n$`)
-	o.does(t, "local", "cairnctl --node hub version", `"local" cannot create`)
-	o.does(t, "ana", "cairnctl --node till-9 version", `no server or agent named "till-9"`)
+	answers(t, o.as("view"), "ls", `^(?:[^s]\S*(\n|$))+$`) // no backup, and no part of one
+	fails(t, o.as("view"), "cairnctl --node base restart dns", `needs the level operate`)
+	answers(t, o.as("operate"), "cairnctl --node base store snapshot", `^Snapshot snapshot-`)
+	fails(t, o.as("operate"), "cairnctl --node base rollback", `cannot be upgraded: it has no slots`)
+	fails(t, o.as("nobody"), "cairnctl --node base status", `(?s)"nobody" cannot create.*cairn:machine-view.*exit 1`)
+	answers(t, o.as("local"), "cairnctl --node till-2 config apply --dry-run", `No setting differs.$`)
+	fails(t, o.as("local"), "cairnctl --node base version", `"local" cannot create`)
+	fails(t, o.as("ana"), "cairnctl --node till-9 version", `no server or agent named "till-9"`)
 	// A stolen agent's certificate grants nothing.
-	shows(t, o.machine("till-2"), "cairnctl --node hub --kubeconfig /run/cairn/node/kubelet-client.kubeconfig version", `"system:node:till-2" cannot create`)
+	fails(t, o.machine("till-2"), "cairnctl --node base --kubeconfig /run/cairn/node/kubelet-client.kubeconfig version", `"system:node:till-2" cannot create`)
 }
 
 func (o office) testAll(t *testing.T) {
-	o.does(t, "view", "cairnctl --node all version | sort", `^hub: \d\S+\ntill-1: \d\S+\ntill-2: \d\S+\n$`)
-	o.does(t, "view", "cairnctl --node all store status", `(?s)till-2: cairnctl: .*exit [13]\n$`)
+	answers(t, o.as("view"), "cairnctl --node all version | sort", `^base: \d\S+\ntill-1: \d\S+\ntill-2: \d\S+$`)
+	fails(t, o.as("view"), "cairnctl --node all store status", `(?s)till-2: cairnctl: .*exit [13]$`)
 	var all map[string]status.Status
-	must(t, json.Unmarshal([]byte(o.does(t, "view", "cairnctl --node all status -o json 2>/dev/null; true", `^\{`)), &all))
-	for _, name := range []string{"hub", "till-1", "till-2"} {
+	must(t, json.Unmarshal([]byte(shows(t, o.as("view"), "cairnctl --node all status -o json 2>/dev/null", `^\{`)), &all))
+	for _, name := range []string{"base", "till-1", "till-2"} {
 		if st := all[name]; st.Hostname != name || len(st.Links) != 1 || st.Links[0].Problem != "" {
 			t.Errorf("the status of %s has the hostname %q and the links %v; want one that is up", name, st.Hostname, st.Links)
 		}
 	}
-	shows(t, o.machine("hub"), "cairnctl --node all version | wc -l", `^3$`) // with the server's own kubeconfig
+	shows(t, o.machine("base"), "cairnctl --node all version | wc -l", `^3$`) // with the server's own kubeconfig
 	o.write(t, "passphrase", "oven tulip gravel window")
-	o.does(t, "ana", "cairnctl --node hub backup --passphrase-file passphrase --output-file hub.age && cairnctl backup verify hub.age -i passphrase",
-		`(?s)Saved as hub.age.*hub.*[^\d]\n$`)
+	answers(t, o.as("ana"), "cairnctl --node base backup --passphrase-file passphrase --output-file base.age && cairnctl backup verify base.age -i passphrase",
+		`(?s)Saved as base.age.*base.*[^\d]$`)
 }
 
 // testFollow reads a line that is written after the command began, and then interrupts the command.
 func (o office) testFollow(t *testing.T) {
-	follow := o.command(within(t, time.Minute), "view", "exec cairnctl --node till-2 logs cairnd --follow --lines 1")
+	follow := o.as("view").command(within(t, time.Minute), "exec cairnctl --node till-2 logs cairnd --follow --lines 1")
 	out, err := follow.StdoutPipe()
 	must(t, err)
 	must(t, follow.Start())
 	lines := bufio.NewScanner(out)
 	lines.Scan()
-	o.does(t, "operate", "cairnctl --node till-2 config generations", `in use`)
+	answers(t, o.as("operate"), "cairnctl --node till-2 config generations", `in use`)
 	found := false
 	for !found && lines.Scan() {
 		found = strings.Contains(lines.Text(), `user=operate level=operate command="config generations"`)
@@ -207,7 +190,7 @@ func (o office) testFollow(t *testing.T) {
 	}
 	must(t, follow.Process.Signal(os.Interrupt))
 	must(t, follow.Wait())
-	shows(t, o.machine("till-2"), "ps | grep -c 'cairnctl [l]ogs'", `^0$`)
+	shows(t, o.machine("till-2"), "ps"+countLines("[c]airnctl logs"), `^0$`)
 }
 
 // testBehindNAT has an agent connect from an address that the cluster does not know, and take no connection.
@@ -217,62 +200,63 @@ func (o office) testBehindNAT(t *testing.T) {
 		chain in { type filter hook input priority -50; iifname eth0 ct state new drop; }
 	}`)
 	for _, process := range []string{"node", "containerd", "dns"} {
-		o.does(t, "ana", "cairnctl --node till-2 stop "+process, ` stops\. `)
+		answers(t, o.as("ana"), "cairnctl --node till-2 stop "+process, ` stops\. `)
 	}
-	o.does(t, "operate", "cairnctl --node till-2 restart cairnd", `^cairnd restarts[^\n]*\n$`)
-	o.shows(t, "view", "cairnctl --node hub logs control --lines -1", `machine is connected.*node=till-2 remote=10\.88\.0\.179`)
-	o.shows(t, "view", "cairnctl --node till-2 status", `(?s)containerd +stopped.*node +stopped.*dns +stopped`)
+	answers(t, o.as("operate"), "cairnctl --node till-2 restart cairnd", `^cairnd restarts[^\n]*$`)
+	shows(t, o.as("view"), "cairnctl --node base logs control --lines -1", `machine is connected.*node=till-2 remote=10\.88\.0\.179`)
+	showsError(t, o.as("view"), "cairnctl --node till-2 status", `(?s)containerd +stopped.*node +stopped.*dns +stopped`)
 	does(t, o.machine("till-2"), "nft delete table ip shop-router") // the pod network needs more than a link
 	for _, process := range []string{"containerd", "node", "dns"} {
-		o.does(t, "operate", "cairnctl --node till-2 start "+process, ` starts\. `)
+		answers(t, o.as("operate"), "cairnctl --node till-2 start "+process, ` starts\. `)
 	}
-	o.shows(t, "view", "cairnctl --node till-2 status", `^Healthy`)
+	shows(t, o.as("view"), "cairnctl --node till-2 status", `^Healthy`)
 }
 
 // testFirstKey expects the result of a command that restarts cairnd, which runs it.
 func (o office) testFirstKey(t *testing.T) {
-	const banner = "timeout 3 nc 127.0.0.1 22 </dev/null | head -c 7; echo ."
+	const banner = "{ timeout 3 nc 127.0.0.1 22 </dev/null || true; } | head -c 7; echo ."
 	m := o.machine("till-1")
 	shows(t, m, banner, `(^|\n)\.$`)
 	o.write(t, "key.yaml", o.configOf(t, "till-1")+"ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t ana]\n")
-	o.does(t, "ana", "cairnctl --node till-1 config apply - < key.yaml", `restart: cairnd.\n$`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config apply - < key.yaml", `restart: cairnd.$`)
 	shows(t, m, banner+"; cat /root/.ssh/authorized_keys", `(?s)^SSH-2.0.*Zc6t ana`)
-	o.shows(t, "view", "cairnctl --node till-1 status", `sshd +ready`)
-	o.does(t, "ana", "cairnctl --node till-1 config apply till-1.yaml", `restart: cairnd.\n$`)
-	shows(t, m, banner+"; cairnctl status | grep -c ^sshd", `(^|\n)\.\n0$`)
+	shows(t, o.as("view"), "cairnctl --node till-1 status", `sshd +ready`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml", `restart: cairnd.$`)
+	shows(t, m, banner+"; cairnctl status"+countLines("^sshd"), `(^|\n)\.\n0$`)
 }
 
 func (o office) testTry(t *testing.T) {
 	good := o.configOf(t, "till-1")
 	o.write(t, "cut.yaml", strings.NewReplacer("10.88.0.172", "10.77.0.172", "gateway: 10.88.", "gateway: 10.77.").Replace(good))
-	o.shows(t, "view", "cairnctl --node till-1 version", `^\d`)
+	shows(t, o.as("view"), "cairnctl --node till-1 version", `^\d`)
 	// The answer arrives late if the old address is back before the server gives up.
-	o.does(t, "ana", "cairnctl --node till-1 config apply cut.yaml --try 10s", `(?s)10\.77\.0\.172.*comes back in 10s|comes back in 10s.*10\.77\.0\.172`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config apply cut.yaml --try 10s", `(?s)10\.77\.0\.172.*comes back in 10s|comes back in 10s.*10\.77\.0\.172`)
 	_, _, err := o.machine("till-1").Console().Wait(within(t, time.Minute), regexp.MustCompile(`the old one comes back`), 0)
 	must(t, err)
-	o.shows(t, "view", "cairnctl --node till-1 status", `(?s)^Healthy.*Config +generation.*10\.88\.0\.172`)
+	shows(t, o.as("view"), "cairnctl --node till-1 status", `(?s)^Healthy.*Config +generation.*10\.88\.0\.172`)
 
 	// A new address that works can be confirmed.
 	o.write(t, "moved.yaml", strings.Replace(good, "10.88.0.172", "10.88.0.174", 1))
-	o.does(t, "ana", "timeout 15 cairnctl --node till-1 config apply moved.yaml --try 5m", `10\.88\.0\.174`)
-	o.shows(t, "view", "timeout 15 cairnctl --node till-1 status", `(?s)ON TRIAL.*10\.88\.0\.174`)
-	o.does(t, "ana", "cairnctl --node till-1 config confirm", `is confirmed`)
+	// The end of the answer may be lost with the old address.
+	answers(t, o.as("ana"), "timeout 10 cairnctl --node till-1 config apply moved.yaml --try 5m || [ $? = 124 ]", `10\.88\.0\.174`)
+	shows(t, o.as("view"), "timeout 15 cairnctl --node till-1 status", `(?s)ON TRIAL.*10\.88\.0\.174`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config confirm", `is confirmed`)
 }
 
 // testOwnServer runs a command that stops the API server which carries it. Nobody could start that again from outside.
 func (o office) testOwnServer(t *testing.T) {
-	hub := o.machine("hub")
-	o.does(t, "ana", "cairnctl --node hub store snapshot --output-file /var/tmp/before.db", `Copied to`)
-	does(t, hub, "kubectl create configmap later")
-	o.does(t, "ana", "cairnctl --node hub store restore /var/tmp/before.db --yes", `(?s)Stopping control.*connection was lost.*continues.*exit 3`)
-	o.shows(t, "view", "cairnctl --node hub logs cairnd", `command="store restore" code=0`)
-	shows(t, hub, "kubectl get configmap later", `not found`)
-	o.shows(t, "view", "cairnctl --node all version", `^(\S+: \d\S+\n){3}$`)
+	base := o.machine("base")
+	answers(t, o.as("ana"), "cairnctl --node base store snapshot --output-file /var/tmp/before.db", `Copied to`)
+	does(t, base, "kubectl create configmap later")
+	fails(t, o.as("ana"), "cairnctl --node base store restore /var/tmp/before.db --yes", `(?s)Stopping control.*connection was lost.*continues.*exit 3`)
+	shows(t, o.as("view"), "cairnctl --node base logs cairnd", `command="store restore" code=0`)
+	showsError(t, base, "kubectl get configmap later", `not found`)
+	shows(t, o.as("view"), "cairnctl --node all version", `^(\S+: \d\S+(\n|$)){3}$`)
 }
 
 func (o office) testAudit(t *testing.T) {
 	var entries []string
-	for line := range strings.Lines(does(t, o.machine("hub"), "grep -E 'remote.cairn-os.io|cairnctl:' /var/log/cairn/audit.log")) {
+	for line := range strings.Lines(does(t, o.machine("base"), "grep -E 'remote.cairn-os.io|cairnctl:' /var/log/cairn/audit.log")) {
 		var e struct {
 			RequestURI             string
 			User, ImpersonatedUser struct{ Username string }
@@ -287,7 +271,7 @@ func (o office) testAudit(t *testing.T) {
 	for _, want := range []string{
 		"view (view) till-1 status: 200 1", "view (view) till-1 logs node: 200 0", "ana (admin) till-1 config apply -: 200 0",
 		"operate (operate) till-1 reboot: 200 0", "view (view) till-1 support --file%3D-: 200 0",
-		"view (view) hub poweroff: 200 1", "nobody () hub status: 403 ",
+		"view (view) base poweroff: 200 1", "nobody () base status: 403 ",
 		"cairnctl:ana", // what her command did in the API
 	} {
 		if !slices.Contains(entries, want) {
@@ -298,8 +282,8 @@ func (o office) testAudit(t *testing.T) {
 
 // testRemoved deletes a Node. Its machine must not get the commands for a later one of that name.
 func (o office) testRemoved(t *testing.T) {
-	o.does(t, "ana", "cairnctl --node till-2 stop node", ` stops\. `) // it would join again
-	does(t, o.machine("hub"), "kubectl delete node till-2")
-	o.shows(t, "ana", "cairnctl --node till-2 version", `no server or agent named "till-2"`)
-	shows(t, o.machine("till-2"), "cairnctl status", `Remote +--node does not reach this machine through 10\.88\.0\.171:6443: .*403`)
+	answers(t, o.as("ana"), "cairnctl --node till-2 stop node", ` stops\. `) // it would join again
+	does(t, o.machine("base"), "kubectl delete node till-2")
+	showsError(t, o.as("ana"), "cairnctl --node till-2 version", `no server or agent named "till-2"`)
+	showsStatus(t, o.machine("till-2"), `Remote +--node does not reach this machine through 10\.88\.0\.171:6443: .*403`)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"filippo.io/age"
+	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
@@ -85,7 +86,7 @@ func (f *fleet) destroy(name string) {
 func (f *fleet) blank(s fleetSpec) *Native {
 	f.t.Helper()
 	m := f.mustStart(s)
-	shows(f.t, m, "cairnctl status", "Healthy")
+	showsStatus(f.t, m, "Healthy")
 	return m
 }
 
@@ -105,11 +106,7 @@ const restoreLine = "cairnctl restore /var/tmp/monday.age --key-file /var/tmp/ba
 func (o *owner) restore(f *fleet, name string, backup []byte, flags string) *Native {
 	o.t.Helper()
 	o.bring(f, name, backup)
-	out, _ := f.machine(name).Run(within(o.t, 6*time.Minute), restoreLine+flags+" 2>&1") // the reboot may end the command
-	if !strings.Contains(out, "The machine reboots now") {
-		o.t.Fatalf("%s: %s%s:\n%s", name, restoreLine, flags, out)
-	}
-	o.t.Logf("%s:\n%s", name, out)
+	o.t.Logf("%s:\n%s", name, answers(o.t, f.machine(name), restoreLine+flags, "The machine reboots now"))
 	return f.rebooted(name)
 }
 
@@ -121,14 +118,17 @@ func (o *owner) bring(f *fleet, name string, backup []byte) {
 // refuses runs a command line that must fail with a message, and leave all processes as they are.
 func refuses(t *testing.T, m Machine, line, pattern string) {
 	t.Helper()
-	// Only the supervised ones count: helpers of the same programs come and go.
-	const processes = "cairnctl status | awk '/^(store|control|node) /{print $1, $3}'; ls /var/lib/cairn /var/lib/cairn/storage -A | grep restore; true"
-	before := does(t, m, processes)
-	out, err := m.Run(within(t, patience(m)), line+" 2>&1")
-	if err == nil || !regexp.MustCompile(pattern).MatchString(out) {
-		t.Fatalf("%s: %v\n%s\nwant an error with %s", line, err, out, pattern)
+	state := func() (text string) {
+		st, err := machineStatus(within(t, patience(m)), m)
+		must(t, err)
+		for _, p := range st.Processes {
+			text += fmt.Sprintln(p.Name, p.PID)
+		}
+		return text + does(t, m, "find /var/lib/cairn -maxdepth 2 -name '*restore*'")
 	}
-	if after := does(t, m, processes); after != before {
+	before := state()
+	fails(t, m, line, pattern)
+	if after := state(); after != before {
 		t.Fatalf("%s changed the machine from\n%s\nto\n%s", line, before, after)
 	}
 }
@@ -166,7 +166,8 @@ const (
 
 // TestNativeRestore loses the only server of a shop while its database is busy, and brings it back on a blank machine.
 func TestNativeRestore(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	images := map[string][]byte{"/var/lib/cairn/images/postgres.tar": postgresImage(t)} // in the place of a registry
 	spec := first("office", "10.88.0.141")
 	spec.files = images
@@ -180,18 +181,25 @@ func TestNativeRestore(t *testing.T) {
 	chart, err := exec.Command("tar", "-cz", "-C", "testdata", "chart").Output()
 	must(t, err)
 	f.put("office", "/var/lib/cairn/server/static/prices.tgz", chart)
-	does(t, m, "cat > "+manifests+"shop.yaml", onClaim("db", postgresTag, "office"),
+	does(t, m, "cat > "+manifests+"shop.yaml", onClaim("db", postgresTag, "office"), onClaim("receipts", builtImage(t).HelloTag, "office"),
 		`{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: prices, namespace: default},
   spec: {chart: "https://%{KUBERNETES_API}%/static/prices.tgz", set: {bread: cheap}}}`)
 	does(t, m, createSecret)
 	shows(t, m, "helm list", `prices.*deployed`)
-	shows(t, m, sql("create table sales as select generate_series(1, 50000) as id, 3 as price; select count(*) from sales"), `^50000$`)
+	shows(t, m, sql("select 1"), `^1$`)
+	answers(t, m, sql("create table sales as select generate_series(1, 50000) as id, 3 as price; select count(*) from sales"), `^50000$`)
 	// Each transaction keeps the sum. A copy of files from different moments would not.
 	does(t, m, sql(`create procedure trade() language plpgsql as 'declare n int := 0; begin loop n := n % 25000 + 1;
 		update sales set price = price + 1 where id = n; update sales set price = price - 1 where id = n + 25000; commit; end loop; end'`))
 	does(t, m, sql("create index on sales (id)"))
 	does(t, m, sql("call trade()")+" >/dev/null 2>&1 &")
 	shows(t, m, sql("select max(price) > 3 from sales"), `^t$`)
+
+	// PostgreSQL would not miss most of its files.
+	doesInPod(t, m, "deploy/receipts", `cd /data; mkdir -p a/b empty; for i in $(seq 50); do echo $i > a/b/$i; done; : > nothing; echo 1 > .hidden; ln -s a/b/1 link`)
+	const listFiles = `cd /var/lib/cairn; find storage/*_receipts server/manifests server/static | sort | while read f; do
+		stat -c '%n %F %a %u' $f; [ ! -f $f ] || sha256sum $f; done`
+	files := does(t, m, listFiles)
 
 	backup := o.backUp(m)
 	o.verify(backup, `(?s)can be restored.*Secrets +\d+, all decrypted.*1 in manifests, 1 in static.*Claim +default/db`)
@@ -215,41 +223,51 @@ func TestNativeRestore(t *testing.T) {
 	t.Logf("the rows are back %.0f s after the command, from a backup of %d bytes", time.Since(begin).Seconds(), len(backup))
 	shows(t, m, readSecret, `^4711$`)
 	shows(t, m, "helm list; helm get values prices", `(?s)prices.*deployed.*bread: cheap`)
-	shows(t, m, "cat /etc/shop-id; ls "+manifests+"; ls /var/lib/cairn/server/static", `(?s)^0421.*shop.yaml.*prices.tgz`)
+	answers(t, m, "cat /etc/shop-id", `^0421$`)
+	if diff := cmp.Diff(files, does(t, m, listFiles)); diff != "" {
+		t.Errorf("the restored files (-before +after):\n%s", diff)
+	}
 	if _, err := oldKubeconfig.CoreV1().Secrets(namespace).Get(within(t, time.Minute), "card-reader", metav1.GetOptions{}); err != nil {
 		t.Errorf("with the kubeconfig from before: %v", err)
 	}
 	// The backup also says that the agent is Ready. Only a new pod proves it.
-	does(t, m, "kubectl apply -f -", onClaim("receipts", builtImage(t).HelloTag, "counter"))
-	shows(t, m, inPod("deploy/receipts", "echo 12 rolls > /data/sold; cat /data/sold"), `^12 rolls$`)
-	shows(t, f.machine("counter"), "cairnctl status", "Healthy")
-	shows(t, m, "cairnctl status", "Healthy")
+	does(t, m, "kubectl apply -f -", onClaim("sales", builtImage(t).HelloTag, "counter"))
+	doesInPod(t, m, "deploy/sales", "echo 12 rolls > /data/sold")
+	showsStatus(t, f.machine("counter"), "Healthy")
+	showsStatus(t, m, "Healthy")
+}
 
-	t.Run("agent", func(t *testing.T) {
-		lane.Long(t, "pkg/backup")
-		shows(t, m, "cairnctl backup --recipient "+o.recipient, `Warning: the claim default/receipts is on counter`)
-		backup := o.backUp(f.machine("counter"))
-		o.verify(backup, `(?s)agent's backup.*Claim +default/receipts`)
-		f.destroy("counter")
-		shows(t, f.mustStart(f.specs["counter"]), "cairnctl status", `Unhealthy.*default/receipts`)
-		counter := o.restore(f, "counter", backup, "")
-		shows(t, m, inPod("deploy/receipts", "cat /data/sold"), `^12 rolls$`)
-		shows(t, counter, "cairnctl status", "Healthy")
-	})
+// TestNativeRestoreAgent loses an agent with a volume, and brings it back on a blank machine.
+func TestNativeRestoreAgent(t *testing.T) {
+	lane.Long(t, 3, lane.Native)
+	f, o := newFleet(t, first("office", "10.88.0.141"), agent("counter", "10.88.0.142", "https://10.88.0.141:6443")), newOwner(t)
+	f.startAll()
+	m := f.machine("office")
+	waitReady(within(t, 4*time.Minute), t, f.access(within(t, 4*time.Minute), t, "office"), "office", "counter")
+	does(t, m, "kubectl apply -f -", onClaim("receipts", builtImage(t).HelloTag, "counter"))
+	doesInPod(t, m, "deploy/receipts", "echo 12 rolls > /data/sold")
+	shows(t, f.machine("counter"), "cat /var/lib/cairn/node/volumes.json", `"backup": true`)
+	answers(t, m, "cairnctl backup --recipient "+o.recipient, `Warning: the claim default/receipts is on counter`)
+	backup := o.backUp(f.machine("counter"))
+	o.verify(backup, `(?s)agent's backup.*Claim +default/receipts`)
+	f.destroy("counter")
+	showsStatus(t, f.mustStart(f.specs["counter"]), `Unhealthy.*default/receipts`)
+	counter := o.restore(f, "counter", backup, "")
+	shows(t, m, inPod("deploy/receipts", "cat /data/sold"), `^12 rolls$`)
+	showsStatus(t, counter, "^Healthy")
 }
 
 // TestNativeRestoreElsewhere restores a server under another name and address from a backup beside the seed, and then goes back
 // to a backup on the running server.
 func TestNativeRestoreElsewhere(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/backup", "pkg/boot/restore")
+	lane.Long(t, 3, lane.Native)
 	const passphrase = "oven tulip gravel monday"
 	f, o := newFleet(t), newOwner(t)
 	f.useRoomyDisk()
 	m := f.blank(fleetSpec{name: "bakery", address: "10.88.0.143", config: "cairn: {labels: {shop: bakery}, backup: {passphrase: " + passphrase + "}}"})
 	does(t, m, createSecret)
 	does(t, m, "kubectl apply -f -", onClaim("sales", builtImage(t).HelloTag, ""))
-	shows(t, m, inPod("deploy/sales", "echo 12 rolls > /data/sold; cat /data/sold"), `^12 rolls$`)
+	doesInPod(t, m, "deploy/sales", "echo 12 rolls > /data/sold")
 	backup := o.fetch(m, "cairnctl backup --output-file -")
 
 	seeded := func(key string) fleetSpec {
@@ -257,10 +275,10 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 			"/run/cairn/sys/seed/backup.age": backup, "/run/cairn/sys/seed/backup.key": []byte(key + "\r\n"),
 		}}
 	}
-	shows(t, f.mustStart(seeded(passphrase)), "cairnctl status", `Unhealthy.*begins no cluster.*runs at 10.88.0.143`)
+	showsStatus(t, f.mustStart(seeded(passphrase)), `Unhealthy.*begins no cluster.*runs at 10.88.0.143`)
 	f.kill("cellar")
 	f.destroy("bakery")
-	shows(t, f.mustStart(seeded("a wrong passphrase")), "cairnctl status", `Unhealthy.*begins no cluster.*does not decrypt`)
+	showsStatus(t, f.mustStart(seeded("a wrong passphrase")), `Unhealthy.*begins no cluster.*does not decrypt`)
 	f.kill("cellar")
 	f.mustStart(seeded(passphrase))
 	m = f.rebooted("cellar")
@@ -268,7 +286,7 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 	shows(t, m, readSecret, `^4711$`)
 	shows(t, m, "kubectl get nodes --no-headers -L shop -o wide", `^cellar +Ready.*10.88.0.144.*bakery$`)
 	shows(t, m, "ls -A /run/cairn/sys/seed", `^$`)
-	shows(t, m, "cairnctl status", "Healthy")
+	showsStatus(t, m, "Healthy")
 
 	f.specs["cellar"] = fleetSpec{name: "cellar", address: "10.88.0.144"}
 	backup = o.backUp(m)
@@ -282,8 +300,7 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 
 // TestNativeRestoreThree runs each procedure for several servers.
 func TestNativeRestoreThree(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/backup", "pkg/boot/restore")
+	lane.Long(t, 6, lane.Native)
 	const url, join = "https://10.88.0.145:6443", " --join 10.88.0.146"
 	names := []string{"north", "south", "west"}
 	f, o := newFleet(t, first("north", "10.88.0.145"), server("south", "10.88.0.146", url), server("west", "10.88.0.147", url)), newOwner(t)
@@ -293,8 +310,9 @@ func TestNativeRestoreThree(t *testing.T) {
 		t.Log(procedure)
 		f.waitVoters(within(t, 6*time.Minute), t, "south", names...)
 		for _, name := range names {
-			shows(t, f.machine(name), readSecret+"; kubectl get configmap later", `^4711Error.*NotFound`)
-			shows(t, f.machine(name), "cairnctl status", "Healthy")
+			shows(t, f.machine(name), readSecret, `^4711$`)
+			showsError(t, f.machine(name), "kubectl get configmap later", `NotFound`)
+			showsStatus(t, f.machine(name), "Healthy")
 		}
 	}
 	f.startAll()
@@ -305,7 +323,7 @@ func TestNativeRestoreThree(t *testing.T) {
 
 	does(t, f.machine("north"), "kubectl create configmap later")
 	o.restore(f, "south", backup, "")
-	shows(t, f.machine("north"), "cairnctl store status", `Quorum +no`) // nobody serves the old state
+	showsError(t, f.machine("north"), "cairnctl store status", `Quorum +no`) // nobody serves the old state
 	o.restore(f, "north", backup, join)
 	o.restore(f, "west", backup, join)
 	isWhole("going back to a backup")
@@ -326,24 +344,25 @@ func TestNativeRestoreThree(t *testing.T) {
 	does(t, f.machine("west"), "cairnctl store snapshot --output-file /tmp/monday.db && kubectl create configmap later")
 	does(t, f.machine("north"), "cairnctl stop store")
 	does(t, f.machine("south"), "cairnctl stop store")
-	shows(t, f.machine("west"), "cairnctl store restore /tmp/monday.db --yes", `Restored \d+ keys`)
+	answers(t, f.machine("west"), "cairnctl store restore /tmp/monday.db --yes", `Restored \d+ keys`)
 	does(t, f.machine("north"), "cairnctl store rejoin --yes")
 	does(t, f.machine("south"), "cairnctl store rejoin --yes")
 	isWhole("going back to a snapshot")
 
 	f.destroy("north")
 	f.kill("west")
-	shows(t, f.machine("south"), "cairnctl store recover --yes", `Starting control`)
+	showsError(t, f.machine("south"), "cairnctl store status", `Quorum +no`)
+	answers(t, f.machine("south"), "cairnctl store recover --yes", `Starting control`)
 	f.mustStart(server("north", "10.88.0.145", "https://10.88.0.146:6443"))
-	shows(t, f.mustStart(f.specs["west"]), "cairnctl store rejoin --yes", `Starting control`)
+	showsStatus(t, f.mustStart(f.specs["west"]), `(?m)^store +starting`)
+	answers(t, f.machine("west"), "cairnctl store rejoin --yes", `Starting control`)
 	isWhole("recovering from a lost quorum")
 }
 
 // TestNativeRestoreSurvivors loses both servers. Their witness survives, and so does an agent that joined after the backup. The
 // owner's key stays on the workstation.
 func TestNativeRestoreSurvivors(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/backup", "pkg/boot/restore")
+	lane.Long(t, 3, lane.Native)
 	const url = "https://10.88.0.131:6443"
 	witness := fleetSpec{name: "scale", address: "10.88.0.133", config: fmt.Sprintf("cairn: {role: witness, server_url: %q, token: %s}", url, fleetToken)}
 	f, o := newFleet(t, first("left", "10.88.0.131"), server("right", "10.88.0.132", url), witness), newOwner(t)
@@ -363,20 +382,19 @@ func TestNativeRestoreSurvivors(t *testing.T) {
 		f.blank(fleetSpec{name: name, address: f.specs[name].address})
 		f.put(name, "/var/tmp/decrypted", backup)
 	}
-	shows(t, f.machine("left"), "cairnctl restore - --yes < /var/tmp/decrypted", `scale: cairnctl store rejoin`)
+	answers(t, f.machine("left"), "cairnctl restore - --yes < /var/tmp/decrypted", `scale: cairnctl store rejoin`)
 	m := f.rebooted("left")
-	shows(t, f.machine("right"), "cairnctl restore - --yes --join "+url+" < /var/tmp/decrypted", `reboots now`)
+	answers(t, f.machine("right"), "cairnctl restore - --yes --join "+url+" < /var/tmp/decrypted", `reboots now`)
 	f.rebooted("right")
 	does(t, f.machine("scale"), "cairnctl store rejoin --yes")
 	f.waitVoters(within(t, 6*time.Minute), t, "left", "left", "right", "scale")
 	shows(t, m, "kubectl get nodes latecomer --no-headers", `^latecomer +Ready`)
-	shows(t, f.machine("latecomer"), "cairnctl status", "Healthy")
+	showsStatus(t, f.machine("latecomer"), "Healthy")
 }
 
 // TestNativeLargeBackup backs up and restores 1 GB of volumes within the memory that a small board has to spare.
 func TestNativeLargeBackup(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/backup")
+	lane.Long(t, 3, lane.Native)
 	const memoryLimit = 100 << 20
 	f := newFleet(t)
 	m := f.blank(fleetSpec{name: "archive", address: "10.88.0.148"})

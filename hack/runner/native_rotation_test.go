@@ -39,8 +39,7 @@ const rotationGap = 5 * time.Second
 // TestNativeRotation replaces the CAs of a cluster in use, twice: once while an agent is off all the time, and
 // once with a power cut of a server. Certificates live for minutes, so that nobody waits long.
 func TestNativeRotation(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/rotation", "pkg/cluster/pki")
+	lane.Long(t, 15, lane.Native)
 	f := newFleet(t, brief(first("vault-1", "10.88.0.91")), brief(server("vault-2", "10.88.0.92", vaultURL)), brief(server("vault-3", "10.88.0.93", vaultURL)),
 		brief(agent("guard-1", "10.88.0.96", vaultURL)), brief(agent("guard-2", "10.88.0.97", vaultURL)))
 	f.startAll()
@@ -50,7 +49,7 @@ func TestNativeRotation(t *testing.T) {
 	f.waitVoters(ctx, t, "vault-1", "vault-1", "vault-2", "vault-3")
 	r := &rotated{f: f, keeper: f.runKeeper(ctx, t, c), doors: map[string]*door{}}
 	for _, name := range []string{"vault-1", "vault-2", "vault-3"} {
-		shows(t, f.machine(name), "cairnctl status", `control +ready`) // a server that is still starting cannot take part
+		showsStatus(t, f.machine(name), `control +ready`) // a server that is still starting cannot take part
 		r.doors[name] = f.keeperDoor(ctx, t, name, r.keeper)
 	}
 	if !t.Run("in use", func(t *testing.T) { testReplacedInUse(t, r) }) {
@@ -247,7 +246,7 @@ func (r *rotated) followStages(ctx context.Context, t *testing.T, at string, eac
 			return len(stages) > 0, errors.New("no replacement is under way")
 		case !slices.Contains(stages, s.Rotation.Stage):
 			stages = append(stages, s.Rotation.Stage)
-			out := r.f.run(ctx, t, at, "cairnctl cluster status 2>&1; true")
+			out := r.f.run(ctx, t, at, "cairnctl cluster status 2>&1 || true")
 			if !strings.Contains(out, "are replaced: stage") {
 				t.Errorf("cairnctl cluster status does not tell of the replacement:\n%s", out)
 			}

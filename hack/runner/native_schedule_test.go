@@ -147,8 +147,7 @@ func applyBackupConfig(t *testing.T, m Machine, text string) {
 
 // TestNativeBackupsToS3 follows a server that k3s's arguments tell to send backups to S3, up to its replacement.
 func TestNativeBackupsToS3(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/backup")
+	lane.Long(t, 8, lane.Native)
 	s3 := newS3Server(t)
 	spec := fleetSpec{name: "sched-s3", address: "10.88.0.180", config: fmt.Sprintf(`
 write_files: [{path: /etc/s3-ca.pem, content: %q}]
@@ -168,20 +167,20 @@ cairn:
 	}
 
 	t.Log("backups arrive on schedule, and retention holds")
-	shows(t, m, "cairnctl status", well)
+	showsStatus(t, m, well)
 	shows(t, m, "cairnctl backup list", `^NAME.*(\n.*-[2-9]\.age.*){2}$`)
 
 	t.Log("the server is away")
 	s3.stop()
-	t.Log(shows(t, m, "cairnctl status | head -1", `^Unhealthy.*the backup to https://10.88.0.1:\d+/shop/0421 failed`))
+	showsStatus(t, m, `^Unhealthy.*the backup to https://10.88.0.1:\d+/shop/0421 failed`)
 	s3.start(t)
-	shows(t, m, "cairnctl status", well)
+	showsStatus(t, m, well)
 
 	t.Log("the power is cut in the middle of an upload")
 	s3.hold.Store(true)
 	does(t, m, "head -c 20000000 /dev/urandom > /var/tmp/chart && mv /var/tmp/chart /var/lib/cairn/server/static/ && sync")
 	must(t, pollSlowly(within(t, patience(m)), "an upload hangs", func(context.Context) error { return unless(s3.held.Load() > 0, "none does") }))
-	shows(t, m, "cairnctl backup send", "another backup is on its way")
+	fails(t, m, "cairnctl backup send", "another backup is on its way")
 	before := s3.files(t)
 	f.kill(spec.name)
 	if n := s3.unfinished(t); n != 1 || len(before) != 2 {
@@ -195,11 +194,11 @@ cairn:
 	must(t, filler.Truncate(size-10e6))
 	s3.hold.Store(false)
 	m = f.mustStart(spec)
-	t.Log(shows(t, m, "cairnctl status | head -1", `^Unhealthy.*the backup to .* failed: .*upload`))
+	showsStatus(t, m, `^Unhealthy.*the backup to .* failed: .*upload`)
 	unchanged(before)
 	must(t, filler.Truncate(0))
 	must(t, filler.Close())
-	shows(t, m, "cairnctl status", well+`: 2\d\.\d MB`)
+	showsStatus(t, m, well+`: 2\d\.\d MB`)
 	must(t, pollSlowly(within(t, patience(m)), "no upload is left over", func(context.Context) error { return unless(s3.unfinished(t) == 0, "one is") }))
 
 	t.Log("a blank machine replaces the server")
@@ -207,7 +206,7 @@ cairn:
 	dead := s3.files(t)
 	must(t, os.RemoveAll(filepath.Join(f.dir, spec.name)))
 	m = f.mustStart(spec)
-	shows(t, m, "cairnctl status", well)
+	showsStatus(t, m, well)
 	shows(t, m, "cairnctl backup list | tail -1", `-[3-9]\.age .* 0\.\d MB`)
 	for _, name := range dead {
 		if !slices.Contains(s3.files(t), name) {
@@ -221,7 +220,7 @@ cairn:
 
 // TestNativeBackupsToDrive sets up backups on a running server, with the manual's commands for a USB drive.
 func TestNativeBackupsToDrive(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 2, lane.Native)
 	image := filepath.Join(t.TempDir(), "drive")
 	device, err := child.Output(exec.CommandContext(t.Context(), "sh", "-ec", `truncate -s 32M "$0"; mkfs.ext4 -q -L BACKUP "$0"; losetup --find --show "$0"`, image))
 	must(t, err)
@@ -234,20 +233,20 @@ func TestNativeBackupsToDrive(t *testing.T) {
 	spec := first("sched-usb", "10.88.0.181")
 	m := newFleet(t, spec).mustStart(spec)
 	const metric = "kubectl get --raw /api/v1/nodes/sched-usb/proxy/metrics | grep ^cairn_backup"
-	shows(t, m, "cairnctl status", `(?s)^Healthy.*Backup +no backup has left this machine`)
+	showsStatus(t, m, `(?s)^Healthy.*Backup +no backup has left this machine`)
 	shows(t, m, metric, `^cairn_backup_age_seconds \+Inf$`)
 
 	applyBackupConfig(t, m, "cairn: {backup: {folder: /var/lib/usb, retention: 2, passphrase: "+schedulePassphrase+"}}")
-	shows(t, m, "cairnctl status", `^Unhealthy.*/var/lib/usb is on the machine's own data disk`)
+	showsStatus(t, m, `^Unhealthy.*/var/lib/usb is on the machine's own data disk`)
 	does(t, m, fmt.Sprintf("mkdir /var/lib/usb && mknod %s b $(tr : ' ' < /sys/block/%s/dev) && %s", device, filepath.Base(device), mount))
-	t.Log(shows(t, m, "cairnctl status", `(?s)^Healthy.*Backup +the last backup left this machine`))
+	t.Log(showsStatus(t, m, `(?s)^Healthy.*Backup +the last backup left this machine`))
 	shows(t, m, metric, `^cairn_backup_age_seconds [\d.]+$`)
 
 	does(t, m, "head -c 40000000 /dev/urandom > /var/lib/cairn/server/static/chart")
-	shows(t, m, "cairnctl backup send", "no space left on device")
+	fails(t, m, "cairnctl backup send", "no space left on device")
 	shows(t, m, "ls /var/lib/usb", `^cairn-sched-usb-\S+-1\.age\s+lost\+found$`)
 	does(t, m, "rm /var/lib/cairn/server/static/chart")
-	shows(t, m, "cairnctl backup send", `^Sent .*-[3-9]\.age`)
+	answers(t, m, "cairnctl backup send", `^Sent .*-[3-9]\.age`)
 	if all := backupsAt(t, m); len(all) != 2 || fetchAndVerify(t, m) != all[1].Name {
 		t.Errorf("the drive holds %v; want two backups, of which the last is fetched", all)
 	}
@@ -257,6 +256,6 @@ func TestNativeBackupsToDrive(t *testing.T) {
 	shows(t, m, "cairnctl volumes", `sales.*bound`)
 	whole := strings.Fields(does(t, m, "cairnctl backup send"))[1]
 	does(t, m, "mv /var/lib/cairn/storage/*_sales /var/tmp")
-	shows(t, m, "cairnctl backup send; cairnctl backup send", `(?s)default/sales is not in this backup.*Sent.*Sent`)
+	answers(t, m, "cairnctl backup send; cairnctl backup send", `(?s)default/sales is not in this backup.*Sent.*Sent`)
 	does(t, m, "ls /var/lib/usb/"+strings.TrimSuffix(whole, ","))
 }

@@ -1,14 +1,13 @@
 package runner
 
 import (
-	"strings"
 	"testing"
 )
 
 // testStdin sends a large file to commands that close their outputs while they still read. containerd by itself cuts it short.
 func testStdin(t *testing.T, m Machine) {
 	sum := does(t, m, "head -c 5000000 /dev/urandom > /tmp/dump && sha256sum < /tmp/dump")
-	const countFIFOs = "ls -l /proc/*/fd/ 2>/dev/null | grep -c -e -stdout -e -stderr"
+	countFIFOs := "{ ls -l /proc/*/fd/ 2>/dev/null || true; }" + countLines("-std(out|err)") // processes come and go
 	before := does(t, m, countFIFOs)
 	does(t, m, "kubectl apply -f -", `apiVersion: v1
 kind: Pod
@@ -42,12 +41,9 @@ spec:
 
 	t.Log("A command ends although its input does not, and nothing stays open.")
 	for _, input := range []string{"while echo; do sleep 1; done", "head -c 500000 /tmp/dump", "cat /dev/zero"} {
-		got := does(t, m, input+" | "+inPod("-i sink -c idle", "sleep 1; exit 7")+"; echo status $?")
-		if !strings.HasSuffix(got, "status 7") {
-			t.Errorf("with the input of %q: %s; want status 7", input, got)
-		}
+		fails(t, m, input+" | "+inPod("-i sink -c idle", "sleep 1; exit 7"), "exit 7$")
 	}
-	does(t, m, "! kubectl exec -i sink -c idle -- /missing < /dev/null")
+	fails(t, m, "kubectl exec -i sink -c idle -- /missing < /dev/null", "/missing")
 	does(t, m, "kubectl delete pod sink && rm /tmp/dump")
 	shows(t, m, countFIFOs, "^"+before+"$")
 }

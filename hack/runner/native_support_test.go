@@ -44,7 +44,7 @@ spec:
 // TestNativeSupport fetches the bundles of a server and an agent that are healthy, hang or have lost Kubernetes, and searches them for
 // secrets. It also looks at the machines' verdicts, and at the logs from before a restart.
 func TestNativeSupport(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 2, lane.Native)
 	const url = "https://10.88.0.211:6443"
 	f := newFleet(t, fleetSpec{name: "desk", address: "10.88.0.211", config: leakingConfig},
 		fleetSpec{name: "till", address: "10.88.0.212", config: fmt.Sprintf("cairn: {server_url: %q, token: the-agents-token-planted}\n", url)})
@@ -61,7 +61,8 @@ func TestNativeSupport(t *testing.T) {
 		if raw := does(t, desk, "cat /run/cairn/log/init.log"); strings.Count(raw, "planted") < 5 {
 			t.Fatalf("init's log lacks the secrets, so this test proves nothing:\n%s", raw)
 		}
-		out := does(t, desk, "cairnctl logs init -n -1; timeout 1 cairnctl logs init -n -1 --follow; cairnctl logs kernel -n 1; cairnctl config show; cairnctl status; true")
+		out := does(t, desk, "cairnctl logs init -n -1; timeout 1 cairnctl logs init -n -1 --follow || true; cairnctl logs kernel -n 1; cairnctl config show") +
+			"\n" + showsStatus(t, desk, "^Unhealthy: Pod default/fails")
 		if strings.Contains(out, "planted") || strings.Count(out, "leak (secret) (secret)") != 2 {
 			t.Errorf("want init's log twice, and no secret:\n%s", out)
 		}
@@ -87,15 +88,15 @@ func TestNativeSupport(t *testing.T) {
 	})
 	t.Run("agent without node", func(t *testing.T) {
 		does(t, till, "cairnctl stop node")
-		shows(t, till, "cairnctl status", "^Unhealthy.*node was stopped")
+		showsStatus(t, till, "^Unhealthy.*node was stopped")
 		files := fetchBundle(t, till)
 		matches(t, "pods", files["kubernetes/pods.jsonl"], `^\{"metadata":\{"name":"runs".*\n$`)
 		matches(t, "containers", files["kubernetes/containers.txt"], `Running +app`)
 		// The server has a failing pod, and has had as much time to report it.
-		out := shows(t, desk, "cairnctl cluster status; echo exit $?", `UNHEALTHY MACHINES\ntill: node was stopped`)
-		matches(t, "cluster status", out, `\ndesk +\S+ +yes +healthy .* Cairn \S+ +`+builtImage(t).Target.Name, `exit 1$`)
+		out := showsError(t, desk, "cairnctl cluster status", `UNHEALTHY MACHINES\ntill: node was stopped`)
+		matches(t, "cluster status", out, `\ndesk +\S+ +yes +healthy .* Cairn \S+ +`+builtImage(t).Target.Name)
 		does(t, till, "cairnctl start node")
-		shows(t, desk, "cairnctl cluster status", `\ntill +\S+ +yes +healthy`)
+		showsError(t, desk, "cairnctl cluster status", `\ntill +\S+ +yes +healthy`) // the pod still fails
 	})
 	t.Run("Kubernetes hangs", func(t *testing.T) {
 		st, err := machineStatus(within(t, time.Minute), desk)
@@ -106,8 +107,9 @@ func TestNativeSupport(t *testing.T) {
 			must(t, err)
 			pids += fmt.Sprint(" ", p.PID)
 		}
+		mayRestart(t, "desk", "control", "cairnd")
 		does(t, desk, "kill -STOP"+pids)
-		defer does(t, desk, "kill -CONT"+pids+"; true")
+		defer does(t, desk, "kill -CONT"+pids+" || true")
 		files := fetchBundle(t, desk)
 		matches(t, "summary", files["summary.txt"], "kubernetes/cluster.txt: INCOMPLETE", "kubernetes/pods.jsonl: INCOMPLETE", "logs: ok", "store/status.txt: ok")
 		matches(t, "status", files["status.txt"], "^Unhealthy.*does not answer")

@@ -24,8 +24,7 @@ const (
 // TestNativeSwap puts programs of other projects in the place of the add-ons. MetalLB and the CSI driver come with their
 // own manifests. Compiling them takes some minutes at first.
 func TestNativeSwap(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t)
+	lane.Release(t, 12, lane.Native)
 	w, images := buildOwn(t)
 	mirror := startMirror(t, "quay.io", images)
 	hub := fleetSpec{name: "hub", address: "10.88.0.161", config: podNetwork{backend: "none"}.config() + mirror}
@@ -53,12 +52,13 @@ func TestNativeSwap(t *testing.T) {
 			for p in $(ps | awk '/cairn-kube [d]ns/ {print $1}') $pod $shim; do grep -E '^(Name|RssAnon)' /proc/$p/status | xargs; done`))
 	})
 
+	s.maySwitch(t)
 	s.restartServer(t, "coredns, metrics-server, servicelb, local-storage, network-policy, helm, traefik")
 	does(t, s.server, `kubectl run web --image cairn.local/hello:1 --overrides '{"spec": {"nodeName": "hub"}}' &&
 		kubectl expose pod web --type LoadBalancer --port 8080`)
 	t.Run("DNS and pod network", func(t *testing.T) {
-		shows(t, s.server, exposeDNS+"--name kube-dns --cluster-ip 10.43.0.10", "exposed")
-		shows(t, s.agent, "ip address | grep -c 10.43.0.10", "^0$")
+		answers(t, s.server, exposeDNS+"--name kube-dns --cluster-ip 10.43.0.10", "exposed")
+		shows(t, s.agent, "ip address"+countLines("10.43.0.10"), "^0$")
 		shows(t, s.server, inPod("client", "timeout 10 wget -qO- web:8080"), HelloText)
 	})
 	t.Run("MetalLB", func(t *testing.T) {
@@ -83,7 +83,7 @@ func TestNativeSwap(t *testing.T) {
 		const ask = "kubectl get services -A -o jsonpath='{..metadata.uid} {..metadata.resourceVersion}'"
 		before := does(t, s.server, ask)
 		does(t, s.server, "cairnctl restart control")
-		shows(t, s.server, "cairnctl status", "^Healthy")
+		showsStatus(t, s.server, "^Healthy")
 		serves(t, "10.88.0.165:8080")
 		if now := does(t, s.server, ask); now != before {
 			t.Errorf("an add-on that is off changed a Service:\n%s\n%s", before, now)

@@ -4,12 +4,12 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -20,26 +20,45 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 )
 
-// startNative starts a machine that lives as long as the test. Its console is
-// shown when the test fails.
-func startNative(t *testing.T, o NativeOptions) *Native {
+// claims has the top-level test that uses a name or an address. All machines in namespaces share one bridge, and tests of the gate
+// run two at a time.
+var claims sync.Map
+
+// startWatched starts a machine of t, whose restarts count: see watchRestarts. The caller must end it.
+func startWatched(ctx context.Context, t *testing.T, o NativeOptions) (*Native, error) {
+	for _, claim := range []string{o.Name, o.Address.String()} {
+		other, taken := claims.LoadOrStore(claim, topLevel(t))
+		if other != topLevel(t) {
+			return nil, fmt.Errorf("%s uses %s too: give the machine another name and address", other, claim)
+		}
+		if !taken {
+			t.Cleanup(func() { claims.Delete(claim) })
+		}
+	}
+	o.Console = watchRestarts(t, o.Name)
+	return StartNative(ctx, builtImage(t), o)
+}
+
+func needNamespaces(t *testing.T) {
 	t.Helper()
 	if err := nodens.Available(); err != nil {
 		t.Skip(err)
 	}
-	o.Name = "native-1"
-	o.Address = netip.MustParsePrefix("10.88.0.7/24")
-	m, err := StartNative(t.Context(), builtImage(t), o)
-	if err != nil {
-		t.Fatal(err)
-	}
+}
+
+// startNative starts the machine native-NUMBER at 10.88.0.NUMBER, which lives as long as the test. Its console is shown when the
+// test fails.
+func startNative(t *testing.T, number int, o NativeOptions) *Native {
+	t.Helper()
+	needNamespaces(t)
+	o.Name, o.Address = fmt.Sprint("native-", number), mustPrefix(fmt.Sprint("10.88.0.", number))
+	m, err := startWatched(t.Context(), t, o)
+	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the console's end:\n%s", m.Console().Tail(60))
+			t.Logf("the end of %s's console:\n%s", m.Name(), m.Console().Tail(60))
 		}
-		if err := m.Kill(); err != nil {
-			t.Error(err)
-		}
+		must(t, m.Kill())
 	})
 	return m
 }
@@ -66,10 +85,11 @@ func process(st status.Status, name string) (status.Process, error) {
 // TestNativeMachine boots a machine to a served page, kills each of its
 // processes, makes them hang, cuts its power and reboots it.
 func TestNativeMachine(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	outer, dir := t, t.TempDir()
 	state := filepath.Join(dir, "state")
-	m := startNative(t, NativeOptions{State: state})
+	m := startNative(t, 2, NativeOptions{State: state})
 	check(within(t, 3*time.Minute), t, m, builtImage(t), dir)
 	cluster, err := Connect(filepath.Join(dir, "kubeconfig"))
 	if err != nil {
@@ -77,7 +97,7 @@ func TestNativeMachine(t *testing.T) {
 	}
 	t.Run("open ports", func(t *testing.T) { expectOpen(t, m, 2380, 6443, HelloPort) })
 	t.Run("read-only root", func(t *testing.T) {
-		const probe = "for d in / /usr /usr/bin /usr/libexec/cni /mnt /etc /home /opt /root /usr/local; do touch $d/probe 2>/dev/null && echo $d; done | xargs"
+		const probe = "for d in / /usr /usr/bin /usr/libexec/cni /mnt /etc /home /opt /root /usr/local; do ! touch $d/probe 2>/dev/null || echo $d; done | xargs"
 		if got, want := does(t, m, probe), "/mnt /etc /home /opt /root /usr/local"; got != want {
 			t.Errorf("writable: %s; want %s", got, want)
 		}
@@ -97,7 +117,7 @@ func TestNativeMachine(t *testing.T) {
 		if err := m.Kill(); err != nil {
 			t.Fatal(err)
 		}
-		again := startNative(outer, NativeOptions{State: state})
+		again := startNative(outer, 2, NativeOptions{State: state})
 		check(within(t, 3*time.Minute), t, again, builtImage(t), dir)
 		m = again
 	})
@@ -109,10 +129,10 @@ func TestNativeMachine(t *testing.T) {
 		if _, err := m.Run(within(t, time.Minute), "reboot"); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^native-1 ended: code 3$`), 0); err != nil {
+		if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(`^native-2 ended: code 3$`), 0); err != nil {
 			t.Fatal(err)
 		}
-		if m = startNative(outer, NativeOptions{State: state}); t.Failed() {
+		if m = startNative(outer, 2, NativeOptions{State: state}); t.Failed() {
 			return
 		}
 		check(within(t, 3*time.Minute), t, m, builtImage(t), dir)
@@ -122,14 +142,8 @@ func TestNativeMachine(t *testing.T) {
 		if err := m.Stop(within(t, time.Minute)); err != nil {
 			t.Error(err)
 		}
-		if l, ok := m.Console().Find(outlived); ok {
-			t.Errorf("a process outlived its grace period: %s", l.Text)
-		}
 	})
 }
-
-// outlived is what init says of a process that it has to kill at the end.
-var outlived = regexp.MustCompile(`killing .*did not end within`)
 
 // testSecretAtRest looks for a secret's value in the store's files.
 func testSecretAtRest(t *testing.T, m Machine, c *Cluster, state string) {
@@ -182,9 +196,9 @@ func testKill(t *testing.T, m Machine, c *Cluster, signal string, names ...strin
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.Run(ctx, kill); err != nil {
-		t.Fatal(err)
-	}
+	from := m.Console().Len()
+	mayRestart(t, m.Name(), names...)
+	does(t, m, kill)
 	start := time.Now()
 	var after status.Status
 	err = poll(ctx, fmt.Sprintf("%s ready again", names), func(ctx context.Context) (bool, error) {
@@ -208,6 +222,19 @@ func testKill(t *testing.T, m Machine, c *Cluster, signal string, names ...strin
 		t.Fatal(err)
 	}
 	t.Logf("%s ready again after %s", names, time.Since(start).Round(10*time.Millisecond))
+	var noticed []string
+	for _, l := range m.Console().Lines()[from:] {
+		if match := mishap.FindStringSubmatch(l.Text); match != nil {
+			noticed = append(noticed, match[1])
+		}
+	}
+	want := names
+	if signal == "STOP" { // a stopped process also ignores SIGTERM
+		want = slices.Concat(names, names)
+	}
+	if slices.Sort(noticed); !slices.Equal(noticed, slices.Sorted(slices.Values(want))) {
+		t.Errorf("the watcher of restarts notices %v on the console; want %v", noticed, want)
+	}
 	for _, p := range before.Processes {
 		now, err := process(after, p.Name)
 		if err != nil || !slices.Contains(names, p.Name) && now.PID != p.PID {
@@ -232,7 +259,8 @@ func testKill(t *testing.T, m Machine, c *Cluster, signal string, names ...strin
 
 // TestNativeBadConfig boots with config files that no machine may half apply. The machine can be reached, and says what is wrong.
 func TestNativeBadConfig(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	for _, tt := range []struct{ name, document, want string }{
 		{"unknown key", "hostname: a\nhostnmae: b\n", `config\.d/bad\.yaml:2: hostnmae`},
 		{"wrong type", "run_cmd: {a: b}\n", `config\.d/bad\.yaml:1: run_cmd`},
@@ -250,11 +278,11 @@ func TestNativeBadConfig(t *testing.T) {
 			if err := os.WriteFile(bad, []byte(tt.document), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			m := startNative(t, NativeOptions{State: state})
+			m := startNative(t, 3, NativeOptions{State: state})
 			if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(tt.want), 0); err != nil {
 				t.Fatal(err)
 			}
-			prints(t, m, "cairnctl status || true", `(?s)so this machine joins no cluster.*10\.88\.0\.7.*`+tt.want)
+			showsStatus(t, m, `(?s)so this machine joins no cluster.*10\.88\.0\.3.*`+tt.want)
 			for _, pattern := range []string{"store/*", "server/tls/*", "config/generations/*"} {
 				left, err := filepath.Glob(filepath.Join(state, "var/lib/cairn", pattern))
 				if err != nil || len(left) > 0 {
@@ -267,10 +295,11 @@ func TestNativeBadConfig(t *testing.T) {
 
 // TestNativeEarlierConfig breaks the configuration of a machine that ran: it starts with the one before, and says so.
 func TestNativeEarlierConfig(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Gate(t, lane.Native)
+	t.Parallel()
 	state := t.TempDir()
 	started := regexp.MustCompile(`services started`)
-	m := startNative(t, NativeOptions{State: state})
+	m := startNative(t, 4, NativeOptions{State: state})
 	if _, _, err := m.Console().Wait(within(t, time.Minute), started, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -280,29 +309,38 @@ func TestNativeEarlierConfig(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(state, "var/lib/cairn/config.d/later.yaml"), []byte("hostname: a\nof_a_later_release: true\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	m = startNative(t, NativeOptions{State: state})
-	for _, want := range []string{`Generation 1 is used`, `config\.d/later\.yaml:2: of_a_later_release`, `node native-1.* services started`} {
+	m = startNative(t, 4, NativeOptions{State: state})
+	for _, want := range []string{`Generation 1 is used`, `config\.d/later\.yaml:2: of_a_later_release`, `node native-4.* services started`} {
 		if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(want), 0); err != nil {
 			t.Fatal(err)
 		}
 	}
-	text, err := m.Run(within(t, time.Minute), "cairnctl status; cairnctl config generations")
-	if err != nil || !strings.Contains(text, "later.yaml:2") || !strings.Contains(text, "in use") {
-		t.Errorf("cairnctl says %s, %v; want the problem, and the generation in use", text, err)
-	}
+	showsStatus(t, m, `later\.yaml:2`)
+	answers(t, m, "cairnctl config generations", "in use")
+}
+
+// TestNativeSlowMachine gives a server a tenth of a processor. It must come to a served page, and no process may give up on the way.
+func TestNativeSlowMachine(t *testing.T) {
+	lane.Gate(t, lane.Native)
+	t.Parallel()
+	dir := t.TempDir()
+	m := startNative(t, 6, NativeOptions{State: filepath.Join(dir, "state"), CPUPercent: 10})
+	check(within(t, 15*time.Minute), t, m, builtImage(t), dir)
+	showsStatus(t, m, "^Healthy")
+	answers(t, m, "find /sys/fs/cgroup/ -maxdepth 2 -name cpu.stat | xargs cat", `nr_throttled [1-9]`)
 }
 
 // TestNativeTrialVersion runs pods where the apiserver behaves as the minor version before its own, as it does while a new
 // one is on trial: the kubelet is of the new version all the same.
 func TestNativeTrialVersion(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 1, lane.Native)
 	var major, minor int
 	if _, err := fmt.Sscanf(builtImage(t).Release.Kubernetes, "v%d.%d", &major, &minor); err != nil {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
 	before := fmt.Sprintf("cairn: {cluster: {kube_apiserver_args: [emulated-version=%d.%d]}}\n", major, minor-1)
-	m := startNative(t, NativeOptions{State: filepath.Join(dir, "state"), Config: []byte(before)})
+	m := startNative(t, 5, NativeOptions{State: filepath.Join(dir, "state"), Config: []byte(before)})
 	check(within(t, 3*time.Minute), t, m, builtImage(t), dir)
 	cluster, err := Connect(filepath.Join(dir, "kubeconfig"))
 	if err != nil {

@@ -40,14 +40,15 @@ type robbedShop struct {
 // TestNativeThieves plays those whom the manual's page on security names. What they get from "certificate rotate" is in
 // TestNativeRotation and in pkg/kube/control.
 func TestNativeThieves(t *testing.T) {
-	lane.Require(t, "native")
-	office := first("office", "10.88.0.141")
-	office.config = strings.TrimSuffix(office.config, "}\n") + ", cluster: {profile: cis}}\n"
-	f := newFleet(t, office, agent("loot", "10.88.0.142", "https://10.88.0.141:6443"))
+	lane.Gate(t, lane.Native)
+	t.Parallel()
+	vault := first("vault", "10.88.0.151")
+	vault.config = strings.TrimSuffix(vault.config, "}\n") + ", cluster: {profile: cis}}\n"
+	f := newFleet(t, vault, agent("loot", "10.88.0.152", "https://10.88.0.151:6443"))
 	f.startAll()
-	s := robbedShop{f, f.machine("office"), f.machine("loot")}
+	s := robbedShop{f, f.machine("vault"), f.machine("loot")}
 	ctx := within(t, 4*time.Minute)
-	waitReady(ctx, t, f.access(ctx, t, "office"), "office", "loot")
+	waitReady(ctx, t, f.access(ctx, t, "vault"), "vault", "loot")
 	shows(t, s.server, "kubectl get helmcharts", "No resources found")
 	does(t, s.server, "kubectl create namespace team && kubectl -n team create rolebinding editor --clusterrole edit --user editor")
 	t.Run("rights of an agent", s.testAgentRights)
@@ -141,7 +142,7 @@ func (s robbedShop) testListedPorts(t *testing.T) {
 
 // testTraefikStays cordons the server, as an upgrade does. An agent can get the token of each pod that it runs.
 func (s robbedShop) testTraefikStays(t *testing.T) {
-	does(t, s.server, "kubectl cordon office && kubectl create ingress web --rule 'shop.test/*=web:8080'")
+	does(t, s.server, "kubectl cordon vault && kubectl create ingress web --rule 'shop.test/*=web:8080'")
 	shows(t, s.server, "kubectl -n kube-system events", "FailedScheduling .*traefik")
 	_, err := s.asAgent(t).CoreV1().Nodes().Patch(t.Context(), "loot", "application/merge-patch+json",
 		[]byte(`{"metadata":{"labels":{"node-role.kubernetes.io/control-plane":"true"}}}`), metav1.PatchOptions{})
@@ -149,8 +150,8 @@ func (s robbedShop) testTraefikStays(t *testing.T) {
 		t.Error("the agent can call itself a server")
 	}
 	shows(t, s.server, "kubectl get pods -A --field-selector spec.nodeName=loot", "^No resources found")
-	does(t, s.server, "kubectl uncordon office")
-	shows(t, s.server, "kubectl get pods -A --field-selector spec.nodeName=office", "traefik")
+	does(t, s.server, "kubectl uncordon vault")
+	shows(t, s.server, "kubectl get pods -A --field-selector spec.nodeName=vault", "traefik")
 }
 
 func (s robbedShop) testEditorsPort(t *testing.T) {
@@ -161,10 +162,10 @@ func (s robbedShop) testEditorsPort(t *testing.T) {
 	)
 	does(t, s.server, editor+"create service clusterip old --tcp 1 && sleep 1") // ages are whole seconds
 	does(t, s.server, "kubectl run web --image cairn.local/hello:1 && kubectl expose pod web --type LoadBalancer --port 8081 --target-port 8080")
-	serves(t, "10.88.0.141:8081")
+	serves(t, "10.88.0.151:8081")
 	does(t, s.server, fmt.Sprintf(publish, 8081, "TCP"))
 	shows(t, s.server, verdict, "8081/TCP is taken by the Service default/web")
-	serves(t, "10.88.0.141:8081", "10.88.0.142:8081")
+	serves(t, "10.88.0.151:8081", "10.88.0.152:8081")
 	does(t, s.server, fmt.Sprintf(publish, 8082, "TCP"))
 	shows(t, s.server, verdict, "Published on")
 	does(t, s.server, editor+`patch service old -p '{"metadata":{"finalizers":["team.example/stay"]}}' && `+editor+"delete service old --wait=false")
@@ -197,13 +198,13 @@ func (s robbedShop) testLyingAgent(t *testing.T) {
 	does(t, s.agent, "kill -STOP $(ps | awk '/cairn-kube [n]ode/ {print $1}')") // it would correct the lies
 	defer does(t, s.agent, "kill -CONT $(ps | awk '/cairn-kube [n]ode/ {print $1}')")
 	lie, err := declared.Declaration{Labels: map[string]string{config.PublishLabel: "true"}, Addresses: []corev1.NodeAddress{
-		{Type: corev1.NodeInternalIP, Address: "10.88.0.142"}, {Type: corev1.NodeExternalIP, Address: "10.43.0.1"},
+		{Type: corev1.NodeInternalIP, Address: "10.88.0.152"}, {Type: corev1.NodeExternalIP, Address: "10.43.0.1"},
 		{Type: corev1.NodeExternalIP, Address: "203.0.113.9"},
 	}}.Text()
 	must(t, err)
 	must(t, write(fmt.Sprintf(`{"metadata":{"annotations":{%q:%q}}}`, declared.Annotation, lie)))
 	shows(t, s.server, "kubectl get events --field-selector reason=RestrictedLabel", "enablelb")
-	shows(t, s.server, "kubectl get service web -o jsonpath='{.status.loadBalancer.ingress[*].ip}'", "^203.0.113.9 10.88.0.142 10.88.0.141$")
+	shows(t, s.server, "kubectl get service web -o jsonpath='{.status.loadBalancer.ingress[*].ip}'", "^203.0.113.9 10.88.0.152 10.88.0.151$")
 }
 
 func (s robbedShop) testEditorsRelease(t *testing.T) {
@@ -218,29 +219,27 @@ func (s robbedShop) testEditorsRelease(t *testing.T) {
 {apiVersion: v1, kind: Secret, metadata: {name: sh.helm.release.v1.%s.v%s, labels: {owner: helm, name: %[1]s, version: "%[2]s", status: uninstalling}}}
 END`, name, version)
 	}
-	shows(t, s.server, editor+"label --dry-run=server --overwrite secret sh.helm.release.v1.app.v1 status=uninstalling", "belongs to a HelmChart")
+	showsError(t, s.server, editor+"label --dry-run=server --overwrite secret sh.helm.release.v1.app.v1 status=uninstalling", "belongs to a HelmChart")
 	for _, attack := range []string{
 		editor + `patch secret sh.helm.release.v1.app.v1 -p '{"stringData":{"release":"with a hook"}}'`,
 		editor + "label secret sh.helm.release.v1.app.v1 owner- name-", // to change it out of sight
 		record("app", "99"),
 	} {
-		if out := does(t, s.server, "{ "+attack+"\n} 2>&1; true"); !strings.Contains(out, "belongs to a HelmChart") {
-			t.Errorf("%s: %s", attack, out)
-		}
+		fails(t, s.server, attack, "belongs to a HelmChart")
 	}
 	does(t, s.server, record("own", "1"))
 	does(t, s.server, "kubectl apply -f -", chart("rolls"))
 	shows(t, s.server, word("app")+" -n team", "^rolls$")
 	does(t, s.server, "kubectl delete helmchart app")
-	shows(t, s.server, word("app")+" -n team", "NotFound")
-	shows(t, s.server, record("app", "1"), "created")
+	showsError(t, s.server, word("app")+" -n team", "NotFound")
+	shows(t, s.server, strings.Replace(record("app", "1"), "create", "create --dry-run=server", 1), "created")
 }
 
 // testRevoked lets an administrator read a Secret, and keep a watch and a shell open, while the owner revokes her kubeconfigs.
 func (s robbedShop) testRevoked(t *testing.T) {
 	ctx := within(t, 2*time.Minute)
-	const owner = "SSH_PUBKEYINFO=boss@laptop SSH_CONNECTION='192.0.2.9 50000 10.88.0.141 22' cairnctl "
-	ana := s.door(ctx, t, "office")
+	const owner = "SSH_PUBKEYINFO=boss@laptop SSH_CONNECTION='192.0.2.9 50000 10.88.0.151 22' cairnctl "
+	ana := s.door(ctx, t, "vault")
 	text := does(t, s.server, owner+"kubeconfig --user ana --group cairn:admins 2>/dev/null --server "+s.server.API())
 	must(t, os.WriteFile(filepath.Join(ana.dir, "kubeconfig"), []byte(text), 0o600))
 	does(t, s.server, "kubectl create secret generic safe --from-literal pin=4711")
@@ -270,12 +269,12 @@ func (s robbedShop) testRevoked(t *testing.T) {
 		}
 	}
 	t.Logf("her sessions ended %.1f s after the command began", time.Since(begin).Seconds())
-	shows(t, s.server, "kubectl -n kube-system delete secrets --field-selector type=cairn-os.io/kubeconfig", "cannot be revoked")
+	fails(t, s.server, "kubectl -n kube-system delete secrets --field-selector type=cairn-os.io/kubeconfig", "cannot be revoked")
 	if out, _ := ana.kubectl(ctx, "get", "--raw", "/api/v1/secrets").CombinedOutput(); !strings.Contains(string(out), "was revoked") {
 		t.Errorf("with the revoked kubeconfig: %.300s", out)
 	}
 	does(t, s.server, "cat > /run/ana.yaml", text)
-	shows(t, s.server, "kubectl --kubeconfig /run/ana.yaml --insecure-skip-tls-verify -s https://127.0.0.1:10250 get --raw /pods", "must be logged in")
+	showsError(t, s.server, "kubectl --kubeconfig /run/ana.yaml --insecure-skip-tls-verify -s https://127.0.0.1:10250 get --raw /pods", "must be logged in")
 	shows(t, s.server, "cairnctl kubeconfig list", `(?s)tester .* valid for.*ana .* revoked|ana .* revoked.*tester .* valid for`)
 	does(t, s.server, owner+"token show agent && "+owner+"machines approve --serial PF3X1")
 	s.checkAudit(t,
@@ -329,5 +328,5 @@ func (s robbedShop) testStolenAgent(t *testing.T) {
 	if _, err := thief.CoreV1().Services("").List(ctx, metav1.ListOptions{}); err == nil || !strings.Contains(err.Error(), "was removed") {
 		t.Errorf("the thief lists Services: %v", err)
 	}
-	shows(t, s.server, "kubectl get machine kiosk", "NotFound")
+	showsError(t, s.server, "kubectl get machine kiosk", "NotFound")
 }

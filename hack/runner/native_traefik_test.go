@@ -22,8 +22,7 @@ type traefikShop struct{ *Native }
 
 // TestNativeTraefik gives Traefik the objects and values that people have for k3s's.
 func TestNativeTraefik(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/kube/addons/ingress", "overlay/usr/share/cairn/traefik")
+	lane.Long(t, 5, lane.Native)
 	needTraefik(t)
 	hub := first("gate", "10.88.0.41")
 	// Some of the configurations have externalIPs.
@@ -35,14 +34,14 @@ func TestNativeTraefik(t *testing.T) {
 	shows(t, s, "kubectl get ingressroutes", "No resources found")
 	// As Helm applies the definitions of Traefik's own chart.
 	const otherVersion = `sed 's/^\( *\)served: true/&\n\1deprecated: true/' /usr/share/cairn/traefik/traefik-crds.yaml | kubectl apply --server-side --dry-run=server -f -`
-	shows(t, s, otherVersion+" | grep -c serverside-applied", "^10$")
+	answers(t, s, otherVersion+" | grep -c serverside-applied", "^10$")
 	// The first values are refused by Kubernetes, which must not cost the ingress.
 	s.configure(t, "resources: {limits: {memory: lots}}")
 	does(t, s, "kubectl apply -f -", strings.Replace(webManifest("gate"), "type: LoadBalancer", "type: NodePort", 1),
 		"{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: small}, spec: {compress: {}}}",
 		"{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {routes: [{match: 'PathPrefix(`/`)', services: [{name: web, port: 8080}]}]}}")
 	serves(t, "10.88.0.41")
-	shows(t, s, "cairnctl status", "^Unhealthy: HelmChart kube-system/traefik: .*quantities")
+	showsStatus(t, s, "^Unhealthy: HelmChart kube-system/traefik: .*quantities")
 
 	t.Run("redirect and dashboard", s.testRedirect)
 	t.Run("public configurations", s.testPublic)
@@ -79,7 +78,7 @@ func (s traefikShop) testRedirect(t *testing.T) {
 		}))
 	}
 	shows(t, s, "kubectl -n kube-system logs -l app.kubernetes.io/name=traefik --tail 100", "GET /till") // the dashboard may have come from the old pod
-	shows(t, s, "cairnctl status", "(?s)^Healthy.*HelmChartConfig kube-system/traefik: these values have no effect: prots is unknown")
+	showsStatus(t, s, "(?s)^Healthy.*HelmChartConfig kube-system/traefik: these values have no effect: prots is unknown")
 }
 
 // testPublic expects the API server to take the objects of each configuration, and Traefik to take its arguments.
@@ -104,7 +103,7 @@ func (s traefikShop) testPublic(t *testing.T) {
 			shows(t, s, get+"deployment traefik --show-labels; "+get+`helmchart traefik -o jsonpath='done={.metadata.annotations.cairn-os\.io/done} {.status}'`,
 				"(?s)case="+mark+"\n.*done=kube-system/")
 			var objects any
-			must(t, json.Unmarshal([]byte(does(t, s, "kinds=$(kubectl api-resources -o name | grep ^gateways | sed s/^/,/); "+
+			must(t, json.Unmarshal([]byte(does(t, s, "kinds=$(kubectl api-resources -o name | sed -n 's/^gateways/,&/p'); "+
 				get+"deployment,service$kinds,ingressroutes -o json")), &objects))
 			compact, err := json.Marshal(objects)
 			must(t, err)
@@ -120,7 +119,7 @@ func (s traefikShop) testPublic(t *testing.T) {
 			if out, _ := exec.Command(program, append([]string{"healthcheck"}, args...)...).CombinedOutput(); !strings.Contains(string(out), "/ping") {
 				t.Errorf("Traefik refuses %v: %s", args, out)
 			}
-			does(t, s, "kubectl -n kube-system delete pvc --all --wait=false; kubectl -n kube-system patch pvc traefik -p '{\"metadata\": {\"finalizers\": null}}'; true")
+			does(t, s, "kubectl -n kube-system delete pvc --all --wait=false; kubectl -n kube-system patch pvc traefik -p '{\"metadata\": {\"finalizers\": null}}' || true")
 		})
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
@@ -123,10 +124,28 @@ func (s *slots) boot(ctx context.Context, o *NativeOptions) error {
 		s.root = ""
 		return fmt.Errorf("mount slot %s of %s: %w: %s", chosen, o.Name, err, out)
 	}
-	o.Root, o.Disk, o.Cmdline = s.root, s.disk, "cairn.slot="+string(chosen)
+	cmdline, err := s.cmdline(ctx, chosen)
+	if err != nil {
+		return err
+	}
+	o.Root, o.Disk, o.Cmdline = s.root, s.disk, "cairn.slot="+string(chosen)+" "+cmdline
 	info, err := release.Load(filepath.Join(s.root, release.Path))
 	o.WritableRoot = info.Version == olderVersion // in namespaces its init writes to the root's /etc
 	return err
+}
+
+// cmdline returns the kernel arguments that came with the release in a slot.
+func (s *slots) cmdline(ctx context.Context, of slot.Slot) (string, error) {
+	part := partition.BootA
+	if of == slot.B {
+		part = partition.BootB
+	}
+	block, err := child.Output(exec.CommandContext(ctx, "mtype", "-i", filepath.Join(s.disk, part), "::slot.env"))
+	if err != nil {
+		return "", err
+	}
+	vars, err := slot.DecodeBlock([]byte(block))
+	return vars["cmdline"], err
 }
 
 func (s *slots) unmount(ctx context.Context) error {
@@ -198,19 +217,33 @@ func newUpgradingFleet(t *testing.T, built *image.Output, further string) *fleet
 	return f
 }
 
-// newBridgeReleases is a release directory for machines in namespaces.
-func newBridgeReleases(t *testing.T, all ...*image.Output) *releases {
-	t.Helper()
-	r := newReleases(t, all...)
-	r.url = strings.Replace(r.url, "10.0.2.2", "10.88.0.1", 1) // the bridge
-	return r
+// TestNativeTrial takes a server through a trial that fails, an upgrade that stays, and a rollback by command. It serves its page
+// after each.
+func TestNativeTrial(t *testing.T) {
+	lane.Gate(t, lane.Native)
+	t.Parallel()
+	built := builtImage(t)
+	r := newBridgeReleases(t, vary(t, built, variant.Variant{Version: nextVersion}))
+	spec := first("kiosk", "10.88.0.91")
+	spec.upgrades(t, built, fmt.Sprintf("upgrade: {source: %q}, health: {settle: 5s}", r.url))
+	f := newFleet(t, spec)
+	f.startAll()
+	f.keepOn()
+	m := f.at(spec.name)
+	serves := func() { t.Helper(); check(within(t, patience(m)), t, f.machine(spec.name), built, t.TempDir()) }
+	serves()
+	failTrial(t, m, nextVersion)
+	serves()
+	upgradeTo(t, m, nextVersion)
+	serves()
+	rollBackTo(t, m, built.Release.Version)
+	serves()
 }
 
 // TestNativeUpgrade upgrades three servers and two agents while a client writes and a Deployment has a disruption budget;
 // then a version that no server finds healthy stops at the first one.
 func TestNativeUpgrade(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/upgrade")
+	lane.Long(t, 14, lane.Native)
 	built := builtImage(t)
 	r := newBridgeReleases(t, built, vary(t, built, variant.Variant{Version: "0.2.0"}), vary(t, built, variant.Variant{Version: "0.3.0"}))
 	f := newUpgradingFleet(t, built, fmt.Sprintf(
@@ -257,8 +290,7 @@ func testUpgradeStops(t *testing.T, f *fleet) {
 // TestNativeTrialWithoutQuorum cuts off the other servers while a server has a version on trial. It cannot know whose fault it is
 // that the store has no quorum, and goes back; with the others it is whole again.
 func TestNativeTrialWithoutQuorum(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/upgrade/health")
+	lane.Long(t, 5, lane.Native)
 	built := builtImage(t)
 	r := newBridgeReleases(t, vary(t, built, variant.Variant{Version: nextVersion}))
 	specs := []fleetSpec{first("shop-1", "10.88.0.11"), server("shop-2", "10.88.0.12", firstURL), server("shop-3", "10.88.0.13", firstURL)}
@@ -273,26 +305,22 @@ func TestNativeTrialWithoutQuorum(t *testing.T) {
 	f.waitVoters(ctx, t, "shop-1", "shop-1", "shop-2", "shop-3")
 
 	f.run(ctx, t, "shop-2", "cairnctl upgrade")
-	f.awaitStatus(ctx, t, "shop-2", "is on trial", func(st upgradeStatus) bool { return st.Slot == slot.B })
+	awaitUpgrades(t, f.at("shop-2"), "it is on trial", func(st upgradeStatus) error { return unless(st.Slot == slot.B, "it runs slot %s", st.Slot) })
 	others := []string{"shop-1", "shop-3"}
 	for _, name := range others {
 		if err := f.machine(name).node.Link().Cut(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	st := f.awaitStatus(ctx, t, "shop-2", "went back", func(st upgradeStatus) bool {
-		return st.Slot == slot.A && st.Trial == "" && st.Last != nil && st.Last.Verdict != ""
-	})
+	st := awaitRollback(t, f.at("shop-2"), nextVersion, slot.A)
 	t.Logf("shop-2 says: %s", st.Last.Describe())
 	noQuorum := func(e history.Evidence) bool { return e.Check == "store" && !e.OK }
-	if st.Last.Verdict != history.RolledBack || st.Last.Reason != history.Health || !slices.ContainsFunc(st.Last.Evidence, noQuorum) {
+	if st.Last.Reason != history.Health || !slices.ContainsFunc(st.Last.Evidence, noQuorum) {
 		t.Errorf("kept: %+v; want a rollback because the store had no quorum", st.Last)
 	}
 	matches(t, "the logs of the failed trial", f.run(ctx, t, "shop-2", "cairnctl logs init --previous 2>&1"),
 		`Kept by Cairn `+nextVersion+`, slot b \(trial\)`, `shutting down: reboot`)
-	if len(st.Held) != 1 || st.Held[0].Version != nextVersion {
-		t.Errorf("in quarantine: %+v; want %s", st.Held, nextVersion)
-	}
+	wantHeld(t, st, nextVersion, history.Health)
 	for _, name := range others {
 		if err := f.machine(name).node.Link().Repair(); err != nil {
 			t.Fatal(err)
@@ -304,8 +332,7 @@ func TestNativeTrialWithoutQuorum(t *testing.T) {
 
 // TestNativeExternalUpgrade upgrades a server whose Kubernetes keeps its state in an etcd elsewhere.
 func TestNativeExternalUpgrade(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/store/external")
+	lane.Long(t, 2, lane.Native)
 	built := builtImage(t)
 	r := newBridgeReleases(t, vary(t, built, variant.Variant{Version: nextVersion}))
 	etcdtest.Start(t, t.TempDir(), func(cfg *embed.Config) {
@@ -319,28 +346,6 @@ func TestNativeExternalUpgrade(t *testing.T) {
 	f.keepOn()
 	ctx := within(t, 8*time.Minute)
 	waitReady(ctx, t, f.access(ctx, t, "shop-1"), "shop-1")
-	f.run(ctx, t, "shop-1", "cairnctl upgrade")
-	st := f.awaitStatus(ctx, t, "shop-1", "has the verdict", func(st upgradeStatus) bool { return st.Last != nil && st.Last.Verdict != "" })
-	t.Logf("shop-1 says: %s", st.Last.Describe())
-	if st.Last.Verdict != history.Confirmed || st.Running.Version != nextVersion {
-		t.Errorf("it runs %s: %s; want %s confirmed", st.Running.Version, st.Last, nextVersion)
-	}
+	upgradeTo(t, f.at("shop-1"), nextVersion)
 	waitReady(ctx, t, f.access(ctx, t, "shop-1"), "shop-1")
-}
-
-// awaitStatus waits until a machine, which may be on its way, says of its upgrades what cond wants.
-func (f *fleet) awaitStatus(ctx context.Context, t *testing.T, name, what string, cond func(upgradeStatus) bool) (st upgradeStatus) {
-	t.Helper()
-	err := poll(ctx, name+" "+what, func(ctx context.Context) (bool, error) {
-		now, err := askUpgrades(ctx, f.machine(name))
-		if err != nil {
-			return false, err
-		}
-		st = now
-		return cond(st), fmt.Errorf("slot %s, trial %q, last %+v", st.Slot, st.Trial, st.Last)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return st
 }

@@ -49,12 +49,19 @@ metadata: {name: old}
 spec: {accessModes: [ReadWriteOnce], volumeName: pvc-k3s, resources: {requests: {storage: 1Gi}}}`
 }
 
+// labelShop waits for a node, and gives it the label that tillWith wants.
+func labelShop(t *testing.T, server Machine, node string) {
+	t.Helper()
+	shows(t, server, "kubectl get node "+node+" -o name", "^node/")
+	does(t, server, "kubectl label node "+node+" shop=7")
+}
+
 // openTill starts a pod with a volume on node, and writes a file there.
 func openTill(t *testing.T, server Machine, node string) {
 	t.Helper()
-	shows(t, server, "kubectl label --overwrite node "+node+" shop=7", "labeled")
+	labelShop(t, server, node)
 	does(t, server, "kubectl apply -f -", salesClaim, tillWith("till", "sales"))
-	shows(t, server, inPod("deploy/till", "echo 12 rolls > /data/sold; sync; echo done"), "^done$")
+	doesInPod(t, server, "deploy/till", "echo 12 rolls > /data/sold; sync")
 }
 
 func showsSales(t *testing.T, server Machine) {
@@ -74,13 +81,13 @@ func (f *fleet) rename(name, hostname string) *Native {
 func wellAtOnce(t *testing.T, m Machine, command string) {
 	t.Helper()
 	t.Log(does(t, m, command))
-	does(t, m, "cairnctl status > /tmp/status; ! grep -A9 ' OF VOLUMES' /tmp/status")
-	shows(t, m, "cairnctl status", "^Healthy")
+	lacks(t, showsStatus(t, m, ""), " OF VOLUMES")
+	showsStatus(t, m, "^Healthy")
 }
 
 // TestNativeVolumes gives the only server a new hostname, deletes its claim, and takes a directory away.
 func TestNativeVolumes(t *testing.T) {
-	lane.Require(t, "native")
+	lane.Long(t, 2, lane.Native)
 	f := newFleet(t)
 	f.useRoomyDisk()
 	m := f.mustStart(first("vol-tried", "10.88.0.160"))
@@ -91,7 +98,7 @@ func TestNativeVolumes(t *testing.T) {
 	shows(t, m, "kubectl get nodes -o name", "^node/vol-shop$")
 	showsSales(t, m)
 	shows(t, m, "kubectl get pod bare -o wide", `Running .* vol-shop `)
-	shows(t, m, "cairnctl status", "^Healthy")
+	showsStatus(t, m, "^Healthy")
 
 	t.Log("The claim is deleted, and a new one has its name.")
 	does(t, m, "kubectl delete deploy/till pvc/sales")
@@ -106,7 +113,7 @@ func TestNativeVolumes(t *testing.T) {
 	shows(t, m, "kubectl get pv pvc-k3s -o jsonpath={.spec.hostPath.type}", "^Directory$")
 	does(t, m, "kubectl apply -f -", tillWith("old", "old"))
 	shows(t, m, "kubectl get events", "hostPath type check failed")
-	shows(t, m, "cairnctl status", "^Unhealthy: the directory of the volume default/old is missing.*`cairnctl volumes create-empty default/old`")
+	showsStatus(t, m, "^Unhealthy: the directory of the volume default/old is missing.*`cairnctl volumes create-empty default/old`")
 	wellAtOnce(t, m, "cairnctl volumes create-empty default/old")
 	shows(t, m, inPod("deploy/old", "ls /data; echo empty"), "^empty$")
 
@@ -116,8 +123,7 @@ func TestNativeVolumes(t *testing.T) {
 
 // TestNativeAgentVolumes follows a volume on an agent through a new hostname, the trash, and the loss of the machine.
 func TestNativeAgentVolumes(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/volumes", "pkg/kube/addons/storage", "pkg/kube/recreate", "pkg/kube/control/nodes")
+	lane.Long(t, 4, lane.Native)
 	f := newFleet(t, first("vol-hub", "10.88.0.161"), agent("vol-new", "10.88.0.162", "https://10.88.0.161:6443"))
 	f.useRoomyDisk()
 	f.startAll()
@@ -127,12 +133,12 @@ func TestNativeAgentVolumes(t *testing.T) {
 	till := f.rename("vol-new", "vol-till")
 	shows(t, hub, "kubectl get nodes -o name | xargs", "^node/vol-hub node/vol-till$")
 	showsSales(t, hub)
-	shows(t, till, "cairnctl status", "^Healthy")
+	showsStatus(t, till, "^Healthy")
 
 	t.Log("The agent brings a deleted claim back, and the manifest still fits it.")
 	does(t, hub, "kubectl delete deploy/till pvc/sales")
 	shows(t, till, "cairnctl volumes", `default +sales .* deleted `)
-	shows(t, till, "cairnctl volumes restore default/sales --claim nowhere/sales", "kubectl create namespace nowhere")
+	fails(t, till, "cairnctl volumes restore default/sales --claim nowhere/sales", "kubectl create namespace nowhere")
 	wellAtOnce(t, till, "cairnctl volumes restore default/sales")
 	shows(t, till, "cat /var/lib/cairn/node/volumes.json", `"backup": true`)
 	does(t, hub, "kubectl apply -f -", salesClaim, tillWith("till", "sales"))
@@ -142,22 +148,22 @@ func TestNativeAgentVolumes(t *testing.T) {
 	does(t, hub, "kubectl delete pv --all --wait=false; kubectl delete deploy/till pvc/sales")
 	shows(t, till, "cairnctl volumes", `default +sales .* orphaned`)
 	does(t, hub, "kubectl apply -f -", salesClaim, tillWith("till", "sales"))
-	shows(t, till, "cairnctl status", "^Unhealthy: the new claim default/sales waits.*`cairnctl volumes restore pvc-")
+	showsStatus(t, till, "^Unhealthy: the new claim default/sales waits.*`cairnctl volumes restore pvc-")
 	wellAtOnce(t, till, "cairnctl volumes restore default/sales")
 	showsSales(t, hub)
 
 	t.Log("The volume is bound to the wrong machine.")
 	refuses(t, hub, "cairnctl volumes move default/sales vol-hub", `(?s)vol-till, which is still in the cluster.*nothing was changed`)
 	does(t, hub, "cairnctl volumes move default/sales vol-hub --yes")
-	shows(t, hub, "cairnctl status", "^Unhealthy: the directory of the volume default/sales is missing")
-	shows(t, till, "cairnctl status", "^Unhealthy: this machine has the directory.*`cairnctl volumes move default/sales vol-till`")
+	showsStatus(t, hub, "^Unhealthy: the directory of the volume default/sales is missing")
+	showsStatus(t, till, "^Unhealthy: this machine has the directory.*`cairnctl volumes move default/sales vol-till`")
 	wellAtOnce(t, hub, "cairnctl volumes move default/sales vol-till --yes")
 	showsSales(t, hub)
 
 	t.Log("The agent is lost.")
 	f.kill("vol-new")
 	does(t, hub, "kubectl delete node vol-till; kubectl label node vol-hub shop=7")
-	shows(t, hub, "cairnctl status", "^Unhealthy: the volume default/sales is on the node vol-till, which does not exist.*create-empty default/sales")
+	showsStatus(t, hub, "^Unhealthy: the volume default/sales is on the node vol-till, which does not exist.*create-empty default/sales")
 	wellAtOnce(t, hub, "cairnctl volumes create-empty default/sales")
 	shows(t, hub, inPod("deploy/till", "ls /data; echo empty"), "^empty$")
 }
@@ -165,12 +171,11 @@ func TestNativeAgentVolumes(t *testing.T) {
 // TestNativeVolumesOnAnotherDisk has a server as a restore under another name leaves it: a new identity, and its second disk not mounted.
 // Then that disk fills up.
 func TestNativeVolumesOnAnotherDisk(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/cluster/volumes", "pkg/kube/addons/storage", "pkg/cluster/join")
+	lane.Long(t, 2, lane.Native)
 	const mount = "mkdir -p /var/mnt/ssd && mount -t tmpfs -o size=10m ssd /var/mnt/ssd && mkdir /var/mnt/ssd/volumes"
 	f := newFleet(t)
 	m := f.mustStart(first("vol-dead", "10.88.0.163"))
-	shows(t, m, "kubectl label --overwrite node vol-dead shop=7", "labeled")
+	labelShop(t, m, "vol-dead")
 	does(t, m, mount)
 	does(t, m, "kubectl apply -f -", `{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: ssd}, provisioner: rancher.io/local-path,
   volumeBindingMode: WaitForFirstConsumer, parameters: {nodePath: /var/mnt/ssd/volumes}}`,
@@ -180,10 +185,10 @@ func TestNativeVolumesOnAnotherDisk(t *testing.T) {
 	does(t, m, "rm /var/lib/cairn/node/identity.pem /var/lib/cairn/node/volumes.json")
 	m = f.rename("vol-dead", "vol-spare")
 	shows(t, m, "kubectl get nodes -o name", "^node/vol-spare$")
-	shows(t, m, "cairnctl status", "^Unhealthy: the directory of the volume default/sales is missing.*Mount the disk with /var/mnt/ssd/volumes")
+	showsStatus(t, m, "^Unhealthy: the directory of the volume default/sales is missing.*Mount the disk with /var/mnt/ssd/volumes")
 	does(t, m, mount)
 	wellAtOnce(t, m, "cairnctl volumes create-empty default/sales")
-	shows(t, m, inPod("deploy/till", "head -c 4000000 /dev/zero > /data/sold; echo done"), "^done$")
+	doesInPod(t, m, "deploy/till", "head -c 4000000 /dev/zero > /data/sold")
 
 	does(t, m, "kubectl delete deploy/till pvc/sales sc/ssd")
 	t.Log(shows(t, m, "cairnctl volumes", `default +sales +3\.8 MiB .* deleted `))

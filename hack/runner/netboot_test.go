@@ -3,6 +3,7 @@ package runner
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -68,6 +69,7 @@ func newBlankMachine(t *testing.T, wire *vm.Wire, pace vm.Pace, firmware vm.Firm
 		Name: fmt.Sprint("blank-", number), Dir: t.TempDir(), Firmware: firmware, MemoryMiB: 1024, Wire: wire, Pace: pace, Netboot: true, Input: input,
 		Address: netip.MustParsePrefix(fmt.Sprintf("10.89.0.%d/24", number)), Drive: []string{"-smbios", fmt.Sprint("type=1,serial=PF", number)},
 	}
+	o.Console = watchRestarts(t, o.Name)
 	if withDisk {
 		o.Drive = append(o.Drive, drive(emptyDisk(t), "virtio-blk-pci,bootindex=1")...)
 	}
@@ -87,7 +89,7 @@ func netbootServer(t *testing.T, wire *vm.Wire, netboot string) *VM {
 	server := newTestVM(t, built, VMOptions{MemoryMiB: 2048, Pace: pace, Wire: wire, Address: mustPrefix("10.89.0.11"),
 		Config: []byte("cairn: {netboot: {" + netboot + "}, cluster: {node_ip: [10.89.0.11]}, time_zone: Asia/Tokyo}")})
 	power(t, server)
-	prints(t, server, "kubectl get nodes", `vm-1 +Ready`)
+	shows(t, server, "kubectl get nodes", `vm-1 +Ready`)
 	return server
 }
 
@@ -102,33 +104,39 @@ func timed(t *testing.T, m *VM, lines ...string) {
 
 // awaitLease waits for a node's first Lease, which may come some seconds after it is Ready. A machine that dies earlier counts as
 // still starting, and keeps its name for five minutes.
-func awaitLease(t *testing.T, server Machine, node string) {
+func awaitLease(t *testing.T, server host, node string) {
 	t.Helper()
-	prints(t, server, "kubectl -n kube-node-lease get lease "+node, node+" +"+node)
+	shows(t, server, "kubectl -n kube-node-lease get lease "+node, node+" +"+node)
 }
 
 // TestVMNetboot starts blank machines from a running server, beside the shop's own DHCP server.
 func TestVMNetboot(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
+	lane.Long(t, 20, lane.VM)
 	wire, _ := shopRouter(t)
 	server := netbootServer(t, wire, "enabled: true")
 	t.Run("bios", func(t *testing.T) {
 		m := blankMachine(t, server, vm.BIOS, 21, true, nil)
 		timed(t, m, `WAITS FOR AN APPROVAL`, `cairnctl machines approve `)
 		line, _ := m.Console().Find(regexp.MustCompile(`cairnctl machines approve `))
-		t.Log(shows(t, server, "cairnctl machines list; cairnctl token list | grep -c netboot", `(?s) waiting +`+strings.Fields(line.Text)[3]+` .* PF21 .*5 GB \(blank\)\n0$`))
+		t.Log(shows(t, server, "cairnctl machines list; cairnctl token list"+countLines("netboot"), `(?s) waiting +`+strings.Fields(line.Text)[3]+` .* PF21 .*5 GB \(blank\)\n0$`))
 		does(t, server, line.Text+" --hostname till-07 --config -", "cairn: {labels: {aisle: '3'}}")
 		timed(t, m, `This machine is approved`, `node till-07, slot a`, `node till-07 Ready`)
 		shows(t, server, "cairnctl machines list; kubectl get nodes -l aisle=3", `(?s)joined.*till-07 +Ready`)
 		awaitLease(t, server, "till-07")
 	})
 	t.Run("uefi replaces it", func(t *testing.T) {
-		shows(t, server, "cairnctl machines approve --serial PF22 --replace till-07", `is expected`)
+		answers(t, server, "cairnctl machines approve --serial PF22 --replace till-07", `is expected`)
 		m := blankMachine(t, server, vm.UEFI, 22, true, nil)
 		timed(t, m, `This machine is approved`, `node till-07, slot a`, `node till-07 Ready`)
 		shows(t, server, "kubectl get nodes -l aisle=3; cairnctl machines list | grep -c till-07", `(?s)till-07 +Ready.*\n1$`)
 	})
+}
+
+// TestVMDiskless starts machines from a running server that install nothing.
+func TestVMDiskless(t *testing.T) {
+	lane.Long(t, 18, lane.VM)
+	wire, _ := shopRouter(t)
+	server := netbootServer(t, wire, "enabled: true")
 	t.Run("diskless", func(t *testing.T) {
 		does(t, server, "cairnctl machines approve --serial PF23 --diskless --hostname kiosk")
 		m := blankMachine(t, server, vm.BIOS, 23, false, nil)
@@ -148,8 +156,7 @@ func TestVMNetboot(t *testing.T) {
 // TestVMNetbootWithoutRouter has the nodes give out addresses. It cuts the power of a machine that installs itself. Then that
 // machine answers beside the server.
 func TestVMNetbootWithoutRouter(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
+	lane.Long(t, 20, lane.VM)
 	const netboot = "enabled: true, dhcp_range: 10.89.0.100-10.89.0.199"
 	wire := vm.NewWire(nil)
 	server := netbootServer(t, wire, netboot)
@@ -168,10 +175,7 @@ func TestVMNetbootWithoutRouter(t *testing.T) {
 // TestBoardNetboot starts arm64 machines. QEMU has neither a Pi's ROM nor its network card, so the test fetches a Pi's U-Boot as
 // the ROM would, and types its commands into the U-Boot of a virtual machine.
 func TestBoardNetboot(t *testing.T) {
-	if armImage(t).Target != target.ARM64 {
-		t.Skip("only arm64 starts from the network")
-	}
-	lane.Long(t)
+	lane.Release(t, 45, lane.ARM64)
 	wire, space := shopRouter(t)
 	server := netbootServer(t, wire, "enabled: true")
 	t.Run("uefi", func(t *testing.T) {
@@ -206,8 +210,7 @@ func TestBoardNetboot(t *testing.T) {
 
 // TestVMOwnPXEServer starts the files of "build.sh netboot" from dnsmasq, set up as the manual says.
 func TestVMOwnPXEServer(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/machine/netboot", "pkg/boot/live", "pkg/build/image")
+	lane.Long(t, 2, lane.VM)
 	b, err := image.New(t.Context(), image.Options{Repo: "../.."})
 	must(t, err)
 	dir := filepath.Join(t.TempDir(), "netboot")
@@ -231,8 +234,7 @@ func TestVMOwnPXEServer(t *testing.T) {
 
 // TestNativeReplace has a server of three die. The test plays the machine that replaces it, and some that must get nothing.
 func TestNativeReplace(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/kube/control/machines", "pkg/cluster/enroll")
+	lane.Long(t, 3, lane.Native)
 	specs := []fleetSpec{first("shop-1", "10.88.0.11"), server("shop-2", "10.88.0.12", firstURL), server("shop-3", "10.88.0.13", firstURL)}
 	for i := range specs {
 		specs[i].config = strings.Replace(specs[i].config, "{", fmt.Sprintf("{netboot: {enabled: true}, labels: {shelf: '%d'}, ntp_servers: [192.0.2.123], ", i+1), 1)
@@ -266,11 +268,20 @@ func TestNativeReplace(t *testing.T) {
 		t.Errorf("a server of another cluster: %v", err)
 	}
 	approve := "cairnctl machines approve " + enroll.Code(real.Key()) + " --replace shop-3"
-	shows(t, m, approve, `not blank \(ntfs\); approve it with --erase`)
-	shows(t, m, approve+" --erase", `shop-3 is alive`)
+	fails(t, m, approve, `not blank \(ntfs\); approve it with --erase`)
+	fails(t, m, approve+" --erase", `shop-3 is alive`)
 	awaitLease(t, m, "shop-3")
 	f.kill("shop-3")
-	shows(t, m, approve+" --erase", `is approved`)
+	// The refusal ends when the Lease is old enough, and only this command tells.
+	must(t, pollSlowly(ctx, "shop-3 counts as dead", func(ctx context.Context) error {
+		o, err := outcomeOf(ctx, m, approve+" --erase")
+		must(t, err)
+		if failure(`shop-3 is alive`)(o) == nil {
+			return errors.New(o.text)
+		}
+		must(t, success(`is approved`)(o))
+		return nil
+	}))
 	for flags, refusal := range map[string]string{
 		"--serial PF2 --replace shop-3":                            `only by the code`,
 		"--serial 'Default string'":                                `many machines`,
@@ -278,7 +289,7 @@ func TestNativeReplace(t *testing.T) {
 		"--serial PF2 --hostname till-1 --config /run/name.yaml":   `leave one out`,
 		"--serial PF2 --hostname till-1 --config /run/server.yaml": `remove server_url`,
 	} {
-		shows(t, m, "echo 'hostname: a' >/run/name.yaml; echo 'cairn: {server_url: \"https://a:6443\", token: b}' >/run/server.yaml; cairnctl machines approve "+flags, refusal)
+		fails(t, m, "echo 'hostname: a' >/run/name.yaml; echo 'cairn: {server_url: \"https://a:6443\", token: b}' >/run/server.yaml; cairnctl machines approve "+flags, refusal)
 	}
 	nothing("a machine with the same hardware and another secret", thief)
 	a := ask(real)

@@ -34,6 +34,7 @@ type VMOptions struct {
 	DiskSize  int64  // bytes; the image is grown to it, as on a larger card
 	Firmware  vm.Firmware
 	MemoryMiB int
+	CPUs      int // see vm.Config
 	Console   io.Writer
 	Input     io.Reader // typed at its console; may be nil
 	Config    []byte    // a cloud-config to merge over the demonstration's; may be nil
@@ -204,7 +205,8 @@ func (m *VM) Start(ctx context.Context) error {
 		attached = ""
 	}
 	machine, err := vm.Start(ctx, vm.Config{
-		Disk: attached, Target: m.target, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
+		Disk: attached, Target: m.target, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, CPUs: m.o.CPUs,
+		Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
 		Forward: map[int]int{m.o.APIPort: 6443, m.o.SSHPort: 22, m.o.PagePort: HelloPort}, Wire: m.o.Wire, MAC: m.o.mac(),
 		Netboot: m.o.Netboot, Pace: m.o.Pace, Args: m.o.Drive, Printer: m.o.Printer,
 		State: m.o.Dir, TPM: m.o.TPM, NoRNG: m.o.NoRNG, FirmwareCode: m.code,

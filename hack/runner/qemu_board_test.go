@@ -37,29 +37,10 @@ import (
 // idleAgent are keys below cairn for a machine that runs nothing of Kubernetes.
 const idleAgent = "role: agent, server_url: 'https://10.0.2.2:1', token: none"
 
-// armImage is quickARMImage for a test that takes minutes, as most do on an emulated board.
-func armImage(t *testing.T) *image.Output {
-	t.Helper()
-	built := quickARMImage(t)
-	lane.Long(t, "images", "kernel-config", "pkg/build")
-	return built
-}
-
-// quickARMImage returns the lane's image for a test of every run, and skips t unless that is for ARM.
-func quickARMImage(t *testing.T) *image.Output {
-	t.Helper()
-	lane.Require(t, "vm")
-	built := builtImage(t)
-	if built.Target == target.AMD64 {
-		t.Skip("needs an image for ARM: ./build.sh test arm64")
-	}
-	return built
-}
-
 // builtFor returns the image of a target that was built beside the lane's.
 func builtFor(t *testing.T, of target.Target) *image.Output {
 	t.Helper()
-	built, err := image.Load(filepath.Join(os.Getenv("CAIRN_IMAGES"), "..", of.Name))
+	built, err := image.Load(filepath.Join(os.Getenv(lane.ImagesVariable), "..", of.Name))
 	must(t, err)
 	return built
 }
@@ -71,21 +52,24 @@ func serve(t *testing.T, h http.Handler) (here, guests string) {
 	return server.Listener.Addr().String(), strings.Replace(server.URL, "127.0.0.1", "10.0.2.2", 1)
 }
 
-// TestBoardBoot is in every run. It boots a machine that joins no cluster, runs a container on it, and presses its power button.
+// TestBoardBoot boots a machine that joins no cluster, runs a container on it, and presses its power button. Its minutes include
+// those of a warm build.
 func TestBoardBoot(t *testing.T) {
-	built := quickARMImage(t)
+	lane.Long(t, 8, lane.ARM64)
+	built := builtImage(t)
 	pace := newPace(t, busyPace)
 	m := newTestVM(t, built, VMOptions{Pace: pace, Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
 	timed(t, m, `slot a \(confirmed\)`, "containerd ready")
 	noPhaseFailed(t, m)
-	shows(t, m, "ctr run --rm "+built.HelloTag+" probe /bin/busybox uname -m", `(?m)^(aarch64|armv7l)$`)
+	answers(t, m, "ctr run --rm "+built.HelloTag+" probe /bin/busybox uname -m", `(?m)^(aarch64|armv7l)$`)
 	powerOff(t, m)
 }
 
 // TestBoardServer boots a server with 1 GiB to a served page, gives it an image for amd64, and pulls its plug.
 func TestBoardServer(t *testing.T) {
-	built := armImage(t)
+	lane.Release(t, 30, lane.ARM64, lane.ARMv7)
+	built := builtImage(t)
 	here, guests := serve(t, registry.New(registry.Logger(log.New(io.Discard, "", 0))))
 	foreign, err := tarball.ImageFromPath(builtFor(t, target.AMD64).Hello, nil)
 	must(t, err)
@@ -97,10 +81,10 @@ func TestBoardServer(t *testing.T) {
 
 	does(t, s, "kubectl run till --image shop.example/till:1")
 	t.Log(shows(t, s, "kubectl events --for pod/till", `WrongArchitecture .* shop.example/till:1 is for linux/amd64, and node vm-1 is `+built.Target.Platform))
-	shows(t, s, "cairnctl status", `^Unhealthy: Pod default/till: .* with exit code 255`)
+	showsStatus(t, s, `^Unhealthy: Pod default/till: .* with exit code 255`)
 	does(t, s, "kubectl delete pod till")
 	shows(t, s, "kubectl get --raw /api/v1/nodes/vm-1/proxy/metrics | grep ^cairn", `cairn_disk_written_bytes_total{process="store"} [1-9]`)
-	t.Log(shows(t, s, "cairnctl status", `(?s)^Healthy.*Written +[\d.]+ MB since the start: [^\n]*store`))
+	t.Log(showsStatus(t, s, `(?s)^Healthy.*Written +[\d.]+ MB since the start: [^\n]*store`))
 	t.Run("ten plugs", func(plugs *testing.T) { testTenPlugs(t.Context(), plugs, s) })
 	must(t, s.Stop(within(t, bootLimit)))
 	checkDataClean(t, s.VM)
@@ -109,7 +93,6 @@ func TestBoardServer(t *testing.T) {
 // testTenPlugs pulls the plug right after a pod was created, and then at a later moment of each of nine boots.
 // TestVMPulledPlug lets every boot finish, which takes an emulated board an hour. The machine runs until life ends.
 func testTenPlugs(life context.Context, t *testing.T, s *shopMachine) {
-	lane.Long(t)
 	must(t, s.cluster.createPod(within(t, bootLimit), "plug", s.image))
 	for _, moment := range []string{
 		"starting slot a", `phase \S+ boot disk`, `phase \S+ data`, `phase \S+ config`, `phase \S+ network`,
@@ -128,7 +111,8 @@ func testTenPlugs(life context.Context, t *testing.T, s *shopMachine) {
 
 // TestBoardWiFi has a machine join an access point on a second simulated radio of its own kernel.
 func TestBoardWiFi(t *testing.T) {
-	m := newTestVM(t, armImage(t), VMOptions{MemoryMiB: 512, Config: []byte(`cairn: {` + idleAgent + `, zram: 100%,
+	lane.Release(t, 4, lane.ARM64, lane.ARMv7)
+	m := newTestVM(t, builtImage(t), VMOptions{MemoryMiB: 512, Config: []byte(`cairn: {` + idleAgent + `, zram: 100%,
   modules: [mac80211_hwsim], wifi_country: DE, wifi: [{name: elsewhere}, {name: Bäckerei 7, passphrase: "fresh #bread"}]}`)})
 	power(t, m)
 	command(t, m, "ip address add 192.168.7.1/24 dev wlan1")
@@ -142,7 +126,7 @@ func TestBoardWiFi(t *testing.T) {
 	accessPoint("fresh #bread")
 	does(t, m, "kill -HUP $(cat /tmp/ap.pid)")
 	expect(t, m, "wifi: connected")
-	shows(t, m, "cairnctl status", `192.168.7.20/24 \(wlan0\)`)
+	showsStatus(t, m, `192.168.7.20/24 \(wlan0\)`)
 	shows(t, m, "ip route get 192.0.2.1", "dev eth0")
 
 	does(t, m, "wpa_cli -i wlan0 terminate")
@@ -151,11 +135,10 @@ func TestBoardWiFi(t *testing.T) {
 }
 
 // TestBoardRaspberryPi boots the card in a Pi 3, from U-Boot on, and updates its firmware. Each boot ends with a power cut.
+// U-Boot cannot read the card of QEMU's Pi 2.
 func TestBoardRaspberryPi(t *testing.T) {
-	built := armImage(t)
-	if built.Target != target.ARM64 {
-		t.Skip("U-Boot cannot read the card of QEMU's Pi 2")
-	}
+	lane.Release(t, 8, lane.ARM64)
+	built := builtImage(t)
 	m := newTestVM(t, built, VMOptions{Firmware: vm.RaspberryPi, DiskSize: 8 << 30, Config: []byte("cairn: {" + idleAgent + "}")})
 	const old = "0ld0ld0"
 	id, err := imagefile.ReadFile(m.Disk(), partition.System, firmware.IDFile)
@@ -179,9 +162,10 @@ func TestBoardRaspberryPi(t *testing.T) {
 			t.Errorf("U-Boot says %q", line.Text)
 		}
 		t.Logf("services started %.0f s after power-on", time.Since(m.PowerOn()).Seconds())
-		t.Log(shows(t, m, "cairnctl status", `Board +Raspberry Pi 3 Model B`))
+		t.Log(showsStatus(t, m, `Board +Raspberry Pi 3 Model B`))
 		shows(t, m, "cat /proc/consoles /sys/class/vtconsole/*/name", `(?s)ttyS1.*tty0.*frame buffer`)
-		t.Log(shows(t, m, boot.command, boot.want))
+		upgradesOf(t, m)
+		t.Log(answers(t, m, boot.command, boot.want))
 		must(t, m.Kill())
 		if !bytes.Equal(firstSector(t, m.Disk()), firstSector(t, built.Disk)) {
 			t.Fatal("the boot changed the MBR, by which the Pi's ROM finds the firmware")
@@ -191,8 +175,8 @@ func TestBoardRaspberryPi(t *testing.T) {
 
 // TestBoardStore runs the store's conformance suite and a sample of chaos on the image's kernel.
 func TestBoardStore(t *testing.T) {
-	built, dir := armImage(t), t.TempDir()
-	lane.Long(t)
+	lane.Release(t, 20, lane.ARM64, lane.ARMv7)
+	built, dir := builtImage(t), t.TempDir()
 	b, err := image.New(t.Context(), image.Options{Repo: "../..", Target: built.Target})
 	must(t, err)
 	env, err := b.StoreEnv(t.Context())
@@ -213,7 +197,7 @@ func TestBoardStore(t *testing.T) {
 	command(t, m, "cairnctl stop containerd")
 	for program, test := range map[string]string{"store.test": "TestConformance", "chaos.test": "TestCluster"} {
 		t.Run(test, func(t *testing.T) {
-			const line = "cd /var && wget -q %s/%s && chmod +x %[2]s && TMPDIR=/var CAIRN_CHAOS_STORE=/usr/bin/cairn-store ./%[2]s -test.v -test.run '^%s$' 2>&1"
+			const line = "cd /var && wget -q %s/%s && chmod +x %[2]s && TMPDIR=/var CAIRN_LANE=unit CAIRN_CHAOS_STORE=/usr/bin/cairn-store ./%[2]s -test.v -test.run '^%s$' 2>&1"
 			out, err := m.Run(within(t, time.Hour), fmt.Sprintf(line, url, program, test))
 			if err != nil || !strings.Contains(out, "--- PASS: "+test+"/") {
 				t.Fatalf("%v\n%s", err, out)
@@ -226,7 +210,7 @@ func TestBoardStore(t *testing.T) {
 // TestMixed forms a cluster of an amd64 server and an agent with 512 MiB of each ARM target, has their pods meet, and
 // upgrades all from one release directory.
 func TestMixed(t *testing.T) {
-	lane.Require(t, "mixed")
+	lane.Release(t, 35, lane.Mixed)
 	pace, err := vm.NewPace(t.Context(), upgradePace, target.All...)
 	must(t, err)
 	f, r, wire := &wiredVMs{dir: t.TempDir(), pace: pace}, newReleases(t), vm.NewWire(nil)
@@ -237,15 +221,14 @@ func TestMixed(t *testing.T) {
 		if i == 0 {
 			memory, role = 1024, "role: server"
 		}
-		m, err := NewVM(built, VMOptions{
-			Name: of.Name, Dir: t.TempDir(), DiskSize: 6 << 30, MemoryMiB: memory, Watchdog: true, Wire: wire, Address: mustPrefix(address), Pace: pace,
+		m := newTestVM(t, built, VMOptions{
+			Name: of.Name, MemoryMiB: memory, Wire: wire, Address: mustPrefix(address), Pace: pace,
 			Config: fmt.Appendf(nil, "cairn: {%s, token: %s, cluster: {node_ip: %s}, upgrade: {source: %q}, health: {settle: 10s}}", role, fleetToken, address, r.url),
 		})
-		must(t, err)
 		f.all = append(f.all, m)
 	}
 	defer f.explain(t)
-	f.testForms(t, t)
+	f.form(t)
 	ctx := within(t, 2*clusterLimit)
 	pods := waitPods(ctx, t, f.api, "spread", len(f.all))
 	for i, m := range f.all {

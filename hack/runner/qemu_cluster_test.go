@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,78 +23,34 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 )
 
-const (
-	// clusterPace is by how much the clocks of five machines in emulation are slowed. Three idle servers alone need 19 %
-	// of a processor natively and more than the two that emulate them have: in real time leases are lost, and what starts
-	// again for that takes even more.
-	clusterPace = 8
-	// clusterLimit bounds each wait for them, in real time.
-	clusterLimit = 30 * time.Minute
-)
+// clusterLimit bounds each wait for a cluster in emulation, in real time.
+const clusterLimit = 30 * time.Minute
 
 // wiredVMs is a cluster in QEMU whose machines have a wire between them.
 type wiredVMs struct {
 	all           []*VM // in the order of their power-on
-	server, agent *VM   // the first server and the last agent
-	second        *VM   // another server
+	server, agent *VM   // of TestVMWireGuard
 	tap           *wiretap
 	pace          vm.Pace
 	api           *Cluster
 	dir           string // holds kubectl and the administrator's kubeconfig
 }
 
-// TestVMCluster forms a cluster of three servers and two agents from the disk image and one cloud-config each, has their
-// pods meet over WireGuard, pulls all plugs at once, and then the first server's for good.
-func TestVMCluster(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
-	f := newWiredVMs(t)
-	defer func() {
-		for _, m := range f.all {
-			logReboots(t, m)
-		}
-		f.explain(t)
-	}()
-	if !t.Run("forms", func(sub *testing.T) { f.testForms(t, sub) }) {
-		return
-	}
-	t.Run("pods meet over WireGuard", f.testWireguard)
-	t.Run("logs and exec", f.testKubelet)
-	t.Run("all plugs pulled", func(sub *testing.T) { f.testPlugs(t.Context(), sub) })
-	t.Run("first server lost", f.testServerLost)
-}
-
-// newWiredVMs makes five machines, each with these further entries of the configuration's key cairn.
-func newWiredVMs(t *testing.T, further ...string) *wiredVMs {
-	const first = "10.89.0.11"
+// TestVMWireGuard has the pods of a server and an agent meet over WireGuard, which the build machine's kernel may lack.
+func TestVMWireGuard(t *testing.T) {
+	lane.Long(t, 10, lane.VM)
 	tap := &wiretap{pods: membership.DefaultSettings().PodCIDRs[0]}
-	wire := vm.NewWire(tap.see)
-	pace := newPace(t, clusterPace)
-	t.Logf("five machines, %v", pace)
-	f := &wiredVMs{tap: tap, dir: t.TempDir(), pace: pace}
-	for _, m := range []struct{ name, address, cairn string }{
-		{"shop-1", first, "cluster: {flannel: wireguard, node_ip: " + first + "}"},
-		{"shop-2", "10.89.0.12", "role: server, server_url: https://" + first + ":6443, cluster: {node_ip: 10.89.0.12}"},
-		{"shop-3", "10.89.0.13", "role: server, server_url: https://" + first + ":6443, cluster: {node_ip: 10.89.0.13}"},
-		{"till-1", "10.89.0.21", "role: agent, server_url: https://" + first + ":6443, cluster: {node_ip: 10.89.0.21}"},
-		{"till-2", "10.89.0.22", "role: agent, server_url: https://" + first + ":6443, cluster: {node_ip: 10.89.0.22}"},
-	} {
-		f.all = append(f.all, newWiredVM(t, wire, pace, m.name, m.address, strings.Join(append([]string{m.cairn}, further...), ", ")))
+	f, wire := &wiredVMs{tap: tap, dir: t.TempDir(), pace: newPace(t, busyPace)}, vm.NewWire(tap.see)
+	add := func(name, address, keys string) *VM {
+		config := fmt.Appendf(nil, "cairn: {token: %s, %s}", fleetToken, keys)
+		f.all = append(f.all, newTestVM(t, builtImage(t), VMOptions{Name: name, Wire: wire, Address: mustPrefix(address), Pace: f.pace, Config: config}))
+		return f.all[len(f.all)-1]
 	}
-	f.server, f.second, f.agent = f.all[0], f.all[1], f.all[len(f.all)-1]
-	return f
-}
-
-func newWiredVM(t *testing.T, wire *vm.Wire, pace vm.Pace, name, address, cairn string) *VM {
-	t.Helper()
-	m, err := NewVM(builtImage(t), VMOptions{
-		Name: name, Dir: t.TempDir(), DiskSize: 6 << 30, MemoryMiB: 1024, Watchdog: true, Wire: wire, Address: mustPrefix(address), Pace: pace,
-		Config: []byte("cairn: {token: " + fleetToken + ", " + cairn + "}\n"),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return m
+	f.server = add("shop", "10.89.0.11", "cluster: {flannel: wireguard, node_ip: 10.89.0.11}")
+	f.agent = add("till", "10.89.0.21", "role: agent, server_url: https://10.89.0.11:6443, cluster: {node_ip: 10.89.0.21}")
+	defer f.explain(t)
+	f.form(t)
+	f.testWireguard(t)
 }
 
 // explain logs what the machines' processes said, when the test failed. The machines go with the test's context.
@@ -107,28 +62,6 @@ func (f *wiredVMs) explain(t *testing.T) {
 	for _, m := range f.all {
 		out, err := m.Run(ctx, "cairnctl status; ip address; ip route; tail -n 25 /run/cairn/log/*.log")
 		t.Logf("%s: %v\n%s", m.Name(), err, out)
-	}
-}
-
-// logReboots tells when a machine started again by itself since its power-on, and what its console said before: a crash
-// or its watchdog, which also resets one that gets no time of this machine's processors for long.
-func logReboots(t *testing.T, m *VM) {
-	t.Helper()
-	c, kernel := m.Console(), regexp.MustCompile(`Linux version`)
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	boots := 0
-	for i, l := range c.lines {
-		if !kernel.MatchString(l.Text) {
-			continue
-		}
-		if boots++; boots == 1 {
-			continue
-		}
-		t.Logf("%s booted again by itself %.1f s after power-on; before:", m.Name(), l.At.Sub(m.PowerOn()).Seconds())
-		for _, before := range c.lines[max(0, i-30):i] {
-			t.Logf("    %.1f %s", before.At.Sub(m.PowerOn()).Seconds(), before.Text)
-		}
 	}
 }
 
@@ -160,11 +93,11 @@ func (f *wiredVMs) took(begin time.Time) string {
 	return fmt.Sprintf("%.1f s by the machines' clocks (%.0f s here)", f.pace.Machines(real).Seconds(), real.Seconds())
 }
 
-// testForms powers all on at once, until running ends, and expects five Ready nodes and a Deployment on all.
-func (f *wiredVMs) testForms(running, t *testing.T) {
+// form powers all on at once, and expects Ready nodes and a Deployment on all.
+func (f *wiredVMs) form(t *testing.T) {
 	begin := time.Now()
 	for _, m := range f.all {
-		power(running, m)
+		power(t, m)
 	}
 	for _, m := range f.all {
 		ctx := within(t, clusterLimit)
@@ -267,121 +200,6 @@ func (f *wiredVMs) carried(ctx context.Context, t *testing.T) map[string]traffic
 		all[m.Name()] = traffic{sent, received}
 	}
 	return all
-}
-
-// testKubelet uses the agent's kubelet through the server.
-func (f *wiredVMs) testKubelet(t *testing.T) {
-	ctx := within(t, clusterLimit)
-	pod := waitPods(ctx, t, f.api, "spread", len(f.all))[f.agent.Name()]
-	if out, err := f.kubectl(ctx, "exec", pod.Name, "--", "/bin/busybox", "sh", "-c", "echo from-inside; echo to-the-log >/proc/1/fd/1"); err != nil || out != "from-inside\n" {
-		t.Errorf("exec on %s: %q, %v", f.agent.Name(), out, err)
-	}
-	err := poll(ctx, "the log tells what was written", func(ctx context.Context) (bool, error) {
-		out, err := f.kubectl(ctx, "logs", pod.Name)
-		if err == nil && out != "to-the-log\n" {
-			err = fmt.Errorf("the log is %q", out)
-		}
-		return err == nil, err
-	})
-	if err != nil {
-		t.Error(err)
-	}
-}
-
-// testPlugs pulls all plugs at once, and expects all of it back once the power is. The machines run until running ends.
-func (f *wiredVMs) testPlugs(running context.Context, t *testing.T) {
-	gone := make(chan error, len(f.all))
-	for _, m := range f.all {
-		go func() { gone <- m.Kill() }()
-	}
-	for range f.all {
-		if err := <-gone; err != nil {
-			t.Fatal(err)
-		}
-	}
-	begin := time.Now()
-	for _, m := range f.all {
-		if err := m.Start(running); err != nil {
-			t.Fatal(err)
-		}
-	}
-	ctx := within(t, clusterLimit)
-	since := f.pace.At(begin).Truncate(time.Second)
-	for _, m := range f.all {
-		waitFresh(ctx, t, f.api, since, m.Name())
-		t.Logf("%s Ready again %s after power-on", m.Name(), f.took(begin))
-	}
-	ctx = within(t, clusterLimit)
-	f.waitContainers(ctx, t, since)
-	t.Logf("the pods are ready again %s after power-on", f.took(begin))
-	pods := waitPods(ctx, t, f.api, "spread", len(f.all))
-	here, there := pods[f.server.Name()], pods[f.agent.Name()]
-	if here == nil || there == nil {
-		t.Fatalf("the Deployment is on %d nodes; want %d", len(pods), len(f.all))
-	}
-	for from, to := range map[*corev1.Pod]*corev1.Pod{here: there, there: here} {
-		if err := f.fetch(ctx, from, to.Status.PodIP+":8080"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	t.Logf("pods reach each other again %s after power-on", f.took(begin))
-}
-
-// testServerLost pulls the first server's plug for good. The others must go on to take writes, and to run what is new.
-func (f *wiredVMs) testServerLost(t *testing.T) {
-	ctx := within(t, clusterLimit)
-	api, err := Access(ctx, f.second, builtImage(t), t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := f.server.Kill(); err != nil {
-		t.Fatal(err)
-	}
-	begin := time.Now()
-	err = poll(ctx, "another server takes a write", func(ctx context.Context) (bool, error) {
-		ctx, cancel := context.WithTimeout(ctx, f.pace.Real(10*time.Second))
-		defer cancel()
-		_, err := api.CoreV1().ConfigMaps(namespace).Create(ctx, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{GenerateName: "after-"}}, metav1.CreateOptions{})
-		return err == nil, err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("%s took a write %s after %s was lost", f.second.Name(), f.took(begin), f.server.Name())
-	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: "after", Labels: map[string]string{"app": "after"}}, Spec: corev1.PodSpec{
-		NodeName: f.agent.Name(), Containers: []corev1.Container{{Name: "after", Image: builtImage(t).HelloTag, ImagePullPolicy: corev1.PullNever}},
-	}}
-	if err := createNew(ctx, api.CoreV1().Pods(namespace), pod); err != nil {
-		t.Fatal(err)
-	}
-	waitPods(ctx, t, api, "after", 1)
-	t.Logf("a new pod runs on %s %s after %s was lost", f.agent.Name(), f.took(begin), f.server.Name())
-}
-
-// waitContainers waits until the Deployment's pods are ready with containers that were started since a moment.
-func (f *wiredVMs) waitContainers(ctx context.Context, t *testing.T, since time.Time) {
-	t.Helper()
-	err := poll(ctx, "the pods run anew", func(ctx context.Context) (bool, error) {
-		list, err := f.api.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: "app=spread"})
-		if err != nil {
-			return false, err
-		}
-		fresh := 0
-		for _, p := range list.Items {
-			for _, c := range p.Status.ContainerStatuses {
-				if r := c.State.Running; podReady(&p) && r != nil && !r.StartedAt.Time.Before(since) {
-					fresh++
-				}
-			}
-		}
-		if fresh != len(f.all) {
-			return false, fmt.Errorf("%d are: %s", fresh, podStates(list.Items))
-		}
-		return true, nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // wiretap counts what crosses the wire.

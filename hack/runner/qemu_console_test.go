@@ -12,8 +12,7 @@ import (
 
 // TestVMSerialConsole has a printer on COM1. The console is on COM2 from the first boot on, and is then switched off.
 func TestVMSerialConsole(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/boot/bootargs", "pkg/boot/bootloader")
+	lane.Long(t, 3, lane.VM)
 	printer := filepath.Join(t.TempDir(), "com1")
 	printed := func(want string) {
 		t.Helper()
@@ -40,7 +39,7 @@ func TestVMSerialConsole(t *testing.T) {
 	printed("")
 
 	set("ttyS3")
-	shows(t, m, "cairnctl status || true", "this machine has no port ttyS3")
+	showsStatus(t, m, "this machine has no port ttyS3")
 	does(t, m, "printf receipt >/dev/ttyS0")
 	printed("receipt")
 }

@@ -37,8 +37,7 @@ END`
 // TestVMDay packs a bad day of a machine with 1 GiB into a quarter of an hour: pods leak, images come and go, and the power is cut.
 // Nothing of Cairn's may be killed, no objects may pile up, and the shop's page is served in the end.
 func TestVMDay(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
+	lane.Long(t, 12, lane.VM)
 	// The kubelet would admit no pod for five minutes after each shortage.
 	s := newShopMachine(t, busyPace, "cairn: {cluster: {kubelet_args: [eviction-pressure-transition-period=20s]}}")
 	check(within(t, bootLimit), t, s, builtImage(t), s.o.Dir)

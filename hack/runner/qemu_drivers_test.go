@@ -2,7 +2,6 @@ package runner
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -19,7 +18,6 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/hack/variant"
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/progress"
@@ -38,48 +36,31 @@ func newSignageVM(t *testing.T, built *image.Output, config string, more ...stri
 	return m
 }
 
-// awaitOutput waits until the output of a command line has all the texts, and returns it.
-func awaitOutput(t *testing.T, m *VM, line string, texts ...string) (out string) {
-	t.Helper()
-	must(t, pollSlowly(within(t, bootLimit), line+" says what it should", func(ctx context.Context) (err error) {
-		out, err = m.Run(ctx, line+" || true")
-		for _, text := range texts {
-			if !strings.Contains(out, text) {
-				return fmt.Errorf("%q is missing (%v):\n%s", text, err, out)
-			}
-		}
-		return nil
-	}))
-	return out
-}
-
 // TestVMMissingDrivers expects the default image to be healthy on a machine whose devices it cannot all drive, and to name those.
 func TestVMMissingDrivers(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/boot/drivers")
+	lane.Long(t, 4, lane.VM)
 	m := newSignageVM(t, builtImage(t), "")
 	power(t, m)
-	awaitOutput(t, m, "cairnctl status", "Healthy.", "PCI 1af4:1050 display controller", "virtio_gpu, in the set graphics",
+	matches(t, "the status", showsStatus(t, m, "^Healthy"), "PCI 1af4:1050 display controller", "virtio_gpu, in the set graphics",
 		"PCI 8086:293e audio device", "`./build.sh image --with graphics,sound`")
 
 	must(t, m.machine.Plug(t.Context(), map[string]string{"driver": "usb-audio", "audiodev": "silence"}))
-	t.Log(awaitOutput(t, m, "cairnctl status", `USB 46f4:0002 "QEMU QEMU USB Audio"`, "snd_usb_audio, in the set sound"))
-	var st status.Status
-	must(t, json.Unmarshal([]byte(awaitOutput(t, m, "cairnctl status --output json", `"drivers"`)), &st))
+	t.Log(showsStatus(t, m, `(?s)USB 46f4:0002 "QEMU QEMU USB Audio".*snd_usb_audio, in the set sound`))
+	st, err := machineStatus(within(t, bootLimit), m)
+	must(t, err)
 	if len(st.Drivers.Missing) != 3 || len(st.Drivers.Unloaded) != 0 {
 		t.Errorf("missing drivers: %+v; want those of the GPU and the two sound cards", st.Drivers)
 	}
 	command(t, m, "modprobe -r xhci_pci")
-	awaitOutput(t, m, "cairnctl status", "DRIVER IS NOT LOADED", "USB controller", "`modprobe xhci_pci`")
+	matches(t, "the status", showsStatus(t, m, "DRIVER IS NOT LOADED"), "USB controller", "`modprobe xhci_pci`")
 
 	command(t, m, "echo 'cairn: {modules: [vcan]}' > /var/lib/cairn/config.d/can.yaml")
-	awaitOutput(t, m, "cairnctl config apply 2>&1 || true", "vcan is in the driver set can")
+	fails(t, m, "cairnctl config apply", "vcan is in the driver set can")
 }
 
 // TestVMAllDrivers gives a pod the devices that need driver sets, and then offers the machine a release without the sets.
 func TestVMAllDrivers(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/boot/drivers")
+	lane.Long(t, 6, lane.VM)
 	ctx := progress.NewContext(t.Context(), progress.New(t.Output()))
 	builder, err := image.New(ctx, image.Options{Repo: "../..", Out: t.TempDir(), With: []string{"all"}})
 	must(t, err)
@@ -93,20 +74,16 @@ func TestVMAllDrivers(t *testing.T) {
 	must(t, err)
 	must(t, cluster.WaitNodeReady(within(t, bootLimit), m.Name()))
 	useDevices(t, m, cluster, all.HelloTag)
-	if out := awaitOutput(t, m, "cairnctl status", "PROCESS"); strings.Contains(out, "DEVICES WHOSE DRIVER") {
-		t.Errorf("the image with all sets lacks drivers:\n%s", out)
-	}
+	lacks(t, showsStatus(t, m, "PROCESS"), "DEVICES WHOSE DRIVER")
 
-	const lost = "virtio_gpu (set graphics), used by PCI 1af4:1050 display controller"
-	if out, err := m.Run(within(t, trialLimit), "cairnctl upgrade"); err == nil || !strings.Contains(err.Error(), lost) {
-		t.Fatalf("cairnctl upgrade to the default image: %v\n%s\nwant a refusal for %s", err, out, lost)
-	}
+	const lost = `virtio_gpu \(set graphics\), used by PCI 1af4:1050 display controller`
+	fails(t, m, "cairnctl upgrade", lost)
 	if sent := r.sent.Load(); sent > 1<<20 {
 		t.Errorf("the machine downloaded %d bytes of the release that it refused", sent)
 	}
-	t.Log(awaitOutput(t, m, "cairnctl status | grep ^Upgrade", lost))
-	t.Log(awaitOutput(t, m, "cairnctl upgrade --dry-run --drop-drivers all", "It drops the driver "+lost,
-		"snd_hda_intel (set sound)", "vcan (set can), used by the network interface vcan0", "restart into the new release"))
+	showsStatus(t, m, `\nUpgrade .*`+lost)
+	matches(t, "the plan", answers(t, m, "cairnctl upgrade --dry-run --drop-drivers all", "It drops the driver "+lost),
+		`snd_hda_intel \(set sound\)`, `vcan \(set can\), used by the network interface vcan0`, "restart into the new release")
 }
 
 // xfsDisk returns the path of a disk with an empty XFS.

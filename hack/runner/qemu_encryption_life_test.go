@@ -9,12 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
-
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/sweep"
@@ -34,8 +28,7 @@ func upgradeKeys(r *releases) string {
 
 // TestVMEncryptedUpgrades changes all that a boot measures, under Secure Boot. Nobody gives the machine a key.
 func TestVMEncryptedUpgrades(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, encryptionAreas...)
+	lane.Release(t, 50, lane.VM)
 	built := builtImage(t)
 	r := newReleases(t, vary(t, built, variant.Variant{Version: "0.2.0", OtherGRUB: true}), vary(t, built, variant.Variant{Version: "0.3.0", Cmdline: "rdinit=/none"}))
 	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot}, upgradeKeys(r))
@@ -84,43 +77,45 @@ func (m *watched) seesAmidTroubles(t *testing.T, pattern string) {
 	_, m.next = m.says(t, pattern, m.next, bootLimit)
 }
 
-// TestVMEncryptionCuts cuts the power at 20 moments: 13 of the first encryption, and 7 of an upgrade's sealing.
+// TestVMEncryptionCuts cuts the power at 13 moments of the first encryption.
 func TestVMEncryptionCuts(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
-	record := func(t *testing.T, m *watched) cutter {
-		c := newCutter(t, m.Disk())
-		c.drive[len(c.drive)-1] += ",bootindex=1"
-		m.o.Drive, m.next = c.drive, 0
-		power(t, m.VM)
-		return c
-	}
-	t.Run("first encryption", func(t *testing.T) {
-		m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, "token: "+plantedToken+", encryption: {tpm: true}")
-		c := record(t, m)
-		m.encrypts(t, byTPM)
-		c.eachCut(t, m, 13, func(t *testing.T) {
-			m.sees(t, byTPM, isReady)
-			shows(t, m, "ls /run/cairn/sys/seed; cairnctl token show config", "^[^\n]*"+plantedToken+"$")
-			must(t, m.Kill())
-			wantSilentDisk(t, m.Disk(), plantedToken)
-		})
-	})
-	t.Run("sealing", func(t *testing.T) {
-		r := newReleases(t, vary(t, builtImage(t), variant.Variant{Version: nextVersion, OtherGRUB: true}))
-		m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, upgradeKeys(r))
-		m.start(t)
-		m.encrypts(t, byTPM)
-		m.sees(t, isReady)
-		m.plantSale(t)
+	lane.Long(t, 26, lane.VM)
+	m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, "token: "+plantedToken+", encryption: {tpm: true}")
+	c := m.startRecorded(t)
+	m.encrypts(t, byTPM)
+	c.eachCut(t, m, 13, func(t *testing.T) {
+		m.sees(t, byTPM, isReady)
+		shows(t, m, "ls /run/cairn/sys/seed; cairnctl token show config", "^[^\n]*"+plantedToken+"$")
 		must(t, m.Kill())
-		c := record(t, m)
-		command(t, m.VM, "cairnctl upgrade --no-reboot")
-		c.eachCut(t, m, 7, func(t *testing.T) {
-			m.sees(t, byTPM, isReady)
-			m.hasSale(t)
-		})
+		wantSilentDisk(t, m.Disk(), plantedToken)
 	})
+}
+
+// TestVMSealingCuts cuts the power at 7 moments of an upgrade's sealing.
+func TestVMSealingCuts(t *testing.T) {
+	lane.Long(t, 14, lane.VM)
+	r := newReleases(t, vary(t, builtImage(t), variant.Variant{Version: nextVersion, OtherGRUB: true}))
+	m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, upgradeKeys(r))
+	m.start(t)
+	m.encrypts(t, byTPM)
+	m.sees(t, isReady)
+	m.plantSale(t)
+	must(t, m.Kill())
+	c := m.startRecorded(t)
+	command(t, m.VM, "cairnctl upgrade --no-reboot")
+	c.eachCut(t, m, 7, func(t *testing.T) {
+		m.sees(t, byTPM, isReady)
+		m.hasSale(t)
+	})
+}
+
+// startRecorded switches the machine on, and records what it writes.
+func (m *watched) startRecorded(t *testing.T) cutter {
+	c := newCutter(t, m.Disk())
+	c.drive[len(c.drive)-1] += ",bootindex=1"
+	m.o.Drive, m.next = c.drive, 0
+	power(t, m.VM)
+	return c
 }
 
 // eachCut starts m from what n power cuts would have left of the recorded writes. The cuts tear writes to CAIRN_SYS and to the
@@ -219,8 +214,7 @@ func (c cutter) wantNoFreeClusterInUse(t *testing.T, rec *sweep.Recording, start
 
 // TestVMEncryptedInstall installs an encrypted machine silently, with container images. Then it installs again, and keeps the data.
 func TestVMEncryptedInstall(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install")
+	lane.Long(t, 4, lane.VM)
 	target := emptyDisk(t)
 	m := &watched{VM: vmWith(t, VMOptions{Firmware: vm.UEFI, TPM: true}, fmt.Sprintf(usbSeed, "till-1", "encryption: {tpm: true}, install: {silent: true, power_off: true}"))}
 	parked, err := exec.Command("sh", "-c", `cd "$0" && mkdir images && echo parked > images/note && tar -c images`, t.TempDir()).Output()
@@ -240,8 +234,9 @@ func TestVMEncryptedInstall(t *testing.T) {
 	<-m.Done()
 	reseed(t, m.VM, "config.yaml", fmt.Sprintf(usbSeed, "stick", ""))
 	next(withStick)
-	shows(t, m, "cairnctl install --yes", `nothing is changed: /dev/vdb: its data is encrypted, and keeping it needs the recovery key`)
-	shows(t, m, "echo "+"00000-00000-00000-00000-00000-00000-00000-00000 | cairnctl install --yes --recovery-key-file -", `nothing is changed: .*not that of this disk`)
+	showsStatus(t, m, "stick")
+	fails(t, m, "cairnctl install --yes", `nothing is changed: /dev/vdb: its data is encrypted, and keeping it needs the recovery key`)
+	fails(t, m, "echo 00000-00000-00000-00000-00000-00000-00000-00000 | cairnctl install --yes --recovery-key-file -", `nothing is changed: .*not that of this disk`)
 	does(t, m, "sed 's/stick/planted-name/; s/token: none/&, encryption: {tpm: true}/' /run/cairn/sys/seed/config.yaml > /tmp/new.yaml")
 	if out, err := m.Run(within(t, bootLimit), "echo "+key+" | cairnctl install --yes --recovery-key-file - --config /tmp/new.yaml --then poweroff 2>&1"); err != nil {
 		t.Fatal(out, err)
@@ -255,8 +250,7 @@ func TestVMEncryptedInstall(t *testing.T) {
 
 // TestVMEncryptedRestore restores the backup of an encrypted server on new hardware, from the seed.
 func TestVMEncryptedRestore(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/restore", "pkg/boot/encryption")
+	lane.Long(t, 7, lane.VM)
 	pace := newPace(t, busyPace)
 	old := newEncrypted(t, VMOptions{Firmware: vm.UEFI, Pace: pace}, "encryption: {tpm: true}")
 	old.start(t)
@@ -286,8 +280,7 @@ func TestVMEncryptedRestore(t *testing.T) {
 
 // TestVMEncryptedNetboot approves a blank PC with encryption. The PC prefers the network at each start.
 func TestVMEncryptedNetboot(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
+	lane.Long(t, 12, lane.VM)
 	wire, _ := shopRouter(t)
 	server := netbootServer(t, wire, "enabled: true")
 	does(t, server, "cairnctl machines approve --serial PF31 --hostname till-31 --config -", "cairn: {encryption: {tpm: true}}")
@@ -295,39 +288,7 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	m.o.TPM = true
 	power(t, m.VM)
 	m.sees(t, `This machine is approved`, `the data partition is encrypted`, byTPM, `node till-31 Ready`)
-	shows(t, server, "cairnctl --node till-31 recovery-key", `^\d{5}(-\d{5}){7}$`)
+	shows(t, server, "cairnctl --node till-31 version", `^\d`)
+	answers(t, server, "cairnctl --node till-31 recovery-key", `^\d{5}(-\d{5}){7}$`)
 	shows(t, server, "cairnctl --node till-31 status", `Encryption +on, by the TPM; this boot was unlocked by the TPM\n\S`)
-}
-
-// TestVMEncryptionCost prints what encryption costs a server, beside one in clear on the same hardware. It asserts no figure.
-func TestVMEncryptionCost(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
-	for _, keys := range []string{"encryption: {tpm: false}", "encryption: {tpm: true}"} {
-		m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, keys)
-		m.start(t)
-		m.sees(t, isReady)
-		does(t, m, "sync")
-		m.start(t)
-		kernel, services, ready := m.sees(t, `Linux version`), m.sees(t, booted), m.sees(t, isReady)
-		path := filepath.Join(m.o.Dir, "kubeconfig")
-		must(t, writeKubeconfig(within(t, bootLimit), m, path))
-		cfg, err := clientcmd.BuildConfigFromFlags("", path)
-		must(t, err)
-		cfg.QPS = -1
-		api, err := kubernetes.NewForConfig(cfg)
-		must(t, err)
-		var writes []time.Duration
-		for i := range 200 {
-			begin := time.Now()
-			_, err := api.CoreV1().ConfigMaps(namespace).Create(t.Context(), &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("sale-", i)}}, metav1.CreateOptions{})
-			must(t, err)
-			writes = append(writes, time.Since(begin))
-		}
-		slices.Sort(writes)
-		t.Logf("%s: kernel after %.1f s, services after %.1f s, Ready after %.1f s; a write to the store takes %v (median), %v (p90)\n%s", keys,
-			kernel.At.Sub(m.PowerOn()).Seconds(), services.At.Sub(m.PowerOn()).Seconds(), ready.At.Sub(m.PowerOn()).Seconds(), writes[100], writes[180],
-			does(t, m, `cairnctl status | grep -E '^(unlock|data|encryption|sealing|tang) '; grep -E 'MemTotal|MemAvailable|SUnreclaim' /proc/meminfo; grep RssAnon /proc/1/status`))
-		must(t, m.Kill())
-	}
 }

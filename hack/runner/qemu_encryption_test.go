@@ -44,9 +44,6 @@ const (
 	booted = `services started`
 )
 
-// encryptionAreas are the folders whose changes make the tests of encryption run.
-var encryptionAreas = []string{"init/internal/unlock", "pkg/boot/encryption", "pkg/boot/measured", "pkg/linux/tpm", "pkg/linux/luks"}
-
 // troubles end a wait for anything else.
 const troubles = locked + `|CANNOT START|CANNOT ENCRYPT|cairn: phase .* failed|Access Denied|: QEMU: `
 
@@ -97,12 +94,12 @@ func (m *watched) sees(t *testing.T, patterns ...string) (line Line) {
 func (m *watched) encrypts(t *testing.T, unlocked string) {
 	t.Helper()
 	m.sees(t, `the data partition is encrypted: the machine restarts`, unlocked, `erasing the seed`, booted)
-	shows(t, m, "cairnctl status", `Encryption +on`)
+	showsStatus(t, m, `Encryption +on`)
 }
 
 func (m *watched) plantSale(t *testing.T) {
 	t.Helper()
-	shows(t, m, "echo '"+plantedSale+"' > /var/sales; sync", `^$`)
+	does(t, m, "echo '"+plantedSale+"' > /var/sales; sync")
 }
 
 func (m *watched) hasSale(t *testing.T) {
@@ -165,8 +162,7 @@ type stolenPC struct {
 
 // TestVMEncryption encrypts a server under Secure Boot, and searches its disk.
 func TestVMEncryption(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, encryptionAreas...)
+	lane.Long(t, 7, lane.VM)
 	pace := newPace(t, busyPace)
 	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot, Pace: pace}, "token: "+plantedToken+", encryption: {tpm: true}")
 	// An editor has left an earlier seed in the free space.
@@ -176,10 +172,10 @@ func TestVMEncryption(t *testing.T) {
 	m.encrypts(t, byTPM)
 	check(within(t, bootLimit), t, m, builtImage(t), m.o.Dir) // by the container image in the seed
 	m.plantSale(t)
-	shows(t, m, "cairnctl status", `(?s)^Healthy.*by the TPM; this boot was unlocked by the TPM.*nobody has fetched the recovery key`)
+	showsStatus(t, m, `(?s)^Healthy.*by the TPM; this boot was unlocked by the TPM.*nobody has fetched the recovery key`)
 	recoveryKey := does(t, m, "cairnctl recovery-key")
-	shows(t, m, "cairnctl status | grep -c 'has fetched'; ls /run/cairn/sys/seed", `^0$`)
-	shows(t, m, "echo 'cairn: {encryption: {tpm: false}}' | cairnctl config apply - --reboot", `nothing is changed: .*needs tpm or tang`)
+	shows(t, m, "cairnctl status"+countLines("has fetched")+"; ls /run/cairn/sys/seed", `^0$`)
+	fails(t, m, apply("cairn: {encryption: {tpm: false}}", "--reboot"), `nothing is changed: .*needs tpm or tang`)
 	var state encryption.State
 	must(t, json.Unmarshal([]byte(does(t, m, "cat "+encryption.Dir+"/state.json")), &state))
 	privateKey := shows(t, m, "grep -rh -A1 'BEGIN.*PRIVATE KEY' /var/lib/cairn/server/tls | sed -n 2p", `^\S{64}$`)
@@ -189,8 +185,7 @@ func TestVMEncryption(t *testing.T) {
 
 // TestVMStolenPC gives thieves and accidents an encrypted PC with Secure Boot, each as it was.
 func TestVMStolenPC(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, encryptionAreas...)
+	lane.Long(t, 18, lane.VM)
 	input, typeLine := keyboard(t)
 	m := newEncrypted(t, VMOptions{Firmware: vm.SecureBoot, Input: input}, agentKeys+", encryption: {tpm: true}")
 	m.start(t)
@@ -231,7 +226,7 @@ func (pc stolenPC) testArguments(t *testing.T) {
 	// If the owner types the key all the same, the thief gains nothing.
 	pc.typeLine(pc.VM, `plug in a USB drive`, pc.recoveryKey)
 	pc.sees(t, `unlocked by the recovery key`, `the kernel arguments have changed`, byTPM, booted)
-	shows(t, pc, "grep -c password /var/lib/cairn/config/generations/* /run/cairn/config.yaml -rh | sort -u; sync", `^0$`)
+	answers(t, pc, "find /var/lib/cairn/config/generations /run/cairn/config.yaml -type f | xargs cat"+countLines("password")+"; sync", `^0$`)
 	must(t, pc.Kill())
 	must(t, imagefile.Put(pc.Disk(), partition.System, disk.Files{bootargs.ArgumentsFile: block}))
 	pc.start(t)
@@ -248,7 +243,7 @@ func (pc stolenPC) testDataPartition(t *testing.T) {
 	must(t, imagefile.Seed(pc.Disk(), disk.Files{"config.yaml": fmt.Appendf(nil, "ssh_authorized_keys: [%s]\ncairn: {%s}", pc.publicKey(), agentKeys)}))
 	pc.start(t)
 	pc.sees(t, booted)
-	shows(t, pc, "cairnctl status", `Encryption +off`)
+	showsStatus(t, pc, `Encryption +off`)
 	pcrs := tpm.State{}
 	for _, pcr := range measured.PCRs() {
 		var value tpm.Digest
@@ -278,12 +273,14 @@ func (pc stolenPC) testSeed(t *testing.T) {
 	pc.start(t, thiefsCD)
 	pc.sees(t, byTPM, `images skipped`, `data sources skipped`, `seed backup skipped`, booted)
 	pc.hasSale(t)
-	shows(t, pc, "ls /run/stolen; grep -c thief /var/lib/cairn/containerd/air-gap.json; cairnctl status", `(?s)No such file.*\n0\n.*seed/config.yaml" is not read`)
+	showsStatus(t, pc, `seed/config.yaml" is not read`)
+	fails(t, pc, "ls /run/stolen", `No such file`)
+	shows(t, pc, "cat /var/lib/cairn/containerd/air-gap.json"+countLines("thief"), `^0$`)
 
 	does(t, pc, "echo damaged > /var/lib/cairn/config.yaml; rm -r /var/lib/cairn/config/generations; sync")
 	pc.start(t, thiefsCD)
 	pc.sees(t, byTPM, `THE CONFIGURATION IS WRONG`)
-	shows(t, pc, "ls /run/stolen", `No such file`)
+	fails(t, pc, "ls /run/stolen", `No such file`)
 }
 
 func (pc stolenPC) testAccidents(t *testing.T) {
@@ -313,12 +310,13 @@ func (pc stolenPC) testRecovery(t *testing.T) {
 	command(t, pc.VM, "cairnctl reset --keep-config --yes")
 	pc.sees(t, byTPM, `factory reset: done`, `node vm-1, slot a`)
 	pc.shell = &Shell{addr: pc.shell.addr, signer: pc.shell.signer}
-	shows(t, pc, "cat /var/sales; cairnctl recovery-key", `No such file.*\n`+pc.recoveryKey+`$`)
+	fails(t, pc, "cat /var/sales", `No such file`)
+	answers(t, pc, "cairnctl recovery-key", `(?m)^`+pc.recoveryKey+`$`)
 
 	otherTPM()
 	pc.start(t, fatDrive(t, "cairn-recovery-key-shops.txt", wrong+"\r\n"+pc.recoveryKey+"\r\n"))
 	pc.sees(t, locked, `unlocked by the recovery key`, booted)
-	shows(t, pc, "cairnctl reset --retire --yes", `The keys are destroyed`)
+	answers(t, pc, "cairnctl reset --retire --yes", `The keys are destroyed`)
 	<-pc.Done()
 	wantSilentDisk(t, pc.Disk(), `"type":"cairn"`)
 	pc.start(t)
@@ -332,8 +330,16 @@ func tangKeys(server *tangtest.Server, tpm bool) string {
 
 // TestVMTang encrypts a machine without a TPM, whose Tang server comes late both times. Then it moves to another server.
 func TestVMTang(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/tang", "init/internal/unlock")
+	lane.Long(t, 4, lane.VM)
+	testTang(t)
+}
+
+func TestBoardTang(t *testing.T) {
+	lane.Release(t, 8, lane.ARM64, lane.ARMv7)
+	testTang(t)
+}
+
+func testTang(t *testing.T) {
 	server, next := tangtest.New(t), tangtest.New(t)
 	m := newEncrypted(t, VMOptions{NoRNG: true}, agentKeys+", "+tangKeys(server, false))
 	m.o.TPM = false
@@ -361,8 +367,7 @@ func TestVMTang(t *testing.T) {
 
 // TestVMTangBesideTPM changes what the TPM measures. Tang steps in, and the machine seals again.
 func TestVMTangBesideTPM(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, encryptionAreas...)
+	lane.Long(t, 4, lane.VM)
 	server := tangtest.New(t)
 	m := newEncrypted(t, VMOptions{Firmware: vm.UEFI}, agentKeys+", "+tangKeys(server, true))
 	m.start(t)
@@ -382,8 +387,7 @@ func TestVMTangBesideTPM(t *testing.T) {
 
 // TestVMCannotEncrypt has machines that must not fall back to clear.
 func TestVMCannotEncrypt(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init/internal/system")
+	lane.Long(t, 7, lane.VM)
 	server := tangtest.New(t)
 	impostor := tangtest.New(t)
 	impostor.Thumbprint = server.Thumbprint
@@ -400,16 +404,17 @@ func TestVMCannotEncrypt(t *testing.T) {
 	refuses := func(why string) {
 		t.Helper()
 		m.sees(t, `CANNOT ENCRYPT, so it joins no cluster: .*`+why)
-		shows(t, m, "pidof cairn-kube; cairnctl status", `^Unhealthy: this machine cannot encrypt, so it joins no cluster: .*`+why)
+		showsStatus(t, m, `^Unhealthy: this machine cannot encrypt, so it joins no cluster: .*`+why)
+		fails(t, m, "pidof cairn-kube", `^\nexit 1$`)
 	}
 	boot("encryption: {tpm: true}")
 	refuses(`only a PC that starts by UEFI`)
-	shows(t, m, "echo 'hostname: other' | cairnctl config apply - --reboot", `nothing is changed: .*keeps nothing on its disk`)
+	fails(t, m, apply("hostname: other", "--reboot"), `nothing is changed: .*keeps nothing on its disk`)
 	boot(tangKeys(impostor, false))
 	refuses(`do not match the thumbprint`)
 	boot("encyption: {tpm: true}")
 	m.sees(t, `THE CONFIGURATION IS WRONG`)
-	shows(t, m, "cairnctl status", `encyption`)
+	showsStatus(t, m, `encyption`)
 	if bytes.Contains(readPartition(t, m.Disk(), partition.Data, 1<<30), []byte(plantedToken)) {
 		t.Error("the data partition has the token in clear")
 	}
@@ -419,9 +424,10 @@ func TestVMCannotEncrypt(t *testing.T) {
 
 	m = newEncrypted(t, VMOptions{}, agentKeys)
 	m.start(t)
-	shows(t, m, "cairnctl status", `Encryption +off`)
+	showsStatus(t, m, `Encryption +off`)
 	m.plantSale(t)
-	shows(t, m, "echo 'cairn: {encryption: {tpm: true}}' | cairnctl config apply - --reboot; cairnctl reset --retire --yes", `(?s)in use cannot be encrypted.*no keys to destroy`)
+	fails(t, m, apply("cairn: {encryption: {tpm: true}}", "--reboot"), `in use cannot be encrypted`)
+	fails(t, m, "cairnctl reset --retire --yes", `no keys to destroy`)
 	boot(tangKeys(server, false))
 	refuses(`its data partition is in use`)
 	m.hasSale(t)

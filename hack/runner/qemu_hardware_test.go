@@ -11,8 +11,7 @@ import (
 
 // TestVMKernelArguments gives a machine an argument that works, upgrades it, and gives it one with which its kernel panics.
 func TestVMKernelArguments(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/boot/bootloader")
+	lane.Long(t, 8, lane.VM)
 	s, _ := newShop(t, lonelyAgent)
 	power(t, s.VM)
 	const (
@@ -37,8 +36,7 @@ func TestVMKernelArguments(t *testing.T) {
 // TestVMLargeSectors takes a machine whose disk has sectors of 4096 bytes to a new release and back. GRUB and Linux both write the
 // slot state on the way.
 func TestVMLargeSectors(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/build/disk", "pkg/linux/mount", "pkg/linux/blockdev")
+	lane.Long(t, 5, lane.VM)
 	s, _ := newShop(t, lonelyAgent)
 	m := s.VM
 	m.o.Firmware = vm.UEFI

@@ -50,8 +50,7 @@ func restart(t *testing.T, m *VM, drives ...[]string) {
 
 // TestVMInstall installs silently on an empty disk, and then by command over that installation. Power cuts follow for both.
 func TestVMInstall(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install") // TestVMLifecycle installs in every run
+	lane.Long(t, 8, lane.VM)
 	target := emptyDisk(t)
 	m := vmWith(t, VMOptions{}, fmt.Sprintf(usbSeed, "till-1", "install: {silent: true, power_off: true}"))
 	stick, alone := drive(m.Disk(), "virtio-blk-pci,bootindex=1"), drive(target, "virtio-blk-pci,bootindex=1")
@@ -62,7 +61,8 @@ func TestVMInstall(t *testing.T) {
 	t.Logf("installed %.0f s after power-on", time.Since(m.PowerOn()).Seconds())
 	restart(t, m, alone)
 	expect(t, m, `was grown to the end`, `node till-1, slot a \(confirmed\)`)
-	prints(t, m, "echo mine > /var/kept; cairnctl status; cairnctl poweroff", `(?m)^ *join `) // a node, though its seed says install
+	showsStatus(t, m, `(?m)^ *join `) // a node, though its seed says install
+	does(t, m, "echo mine > /var/kept; cairnctl poweroff")
 
 	restart(t, m, stick, drive(target, "virtio-blk-pci"))
 	expect(t, m, `installed on /dev/vdb already`)
@@ -72,15 +72,13 @@ func TestVMInstall(t *testing.T) {
 	second := newCutter(t, target)
 	restart(t, m, stick, second.drive)
 	expect(t, m, `node stick`)
-	prints(t, m, "cairnctl install /dev/vda --yes 2>&1 || true", `not a disk to install on`)
+	fails(t, m, "cairnctl install /dev/vda --yes", `not a disk to install on`)
 	const older = `sed 's/"version": "[^"]*"/"version": "0.0.1"/' /usr/lib/cairn/release.json >/run/older.json; mount --bind /run/older.json /usr/lib/cairn/release.json; `
-	prints(t, m, older+"cairnctl install --yes 2>&1; umount /usr/lib/cairn/release.json", `nothing is changed: .* this system is the older 0.0.1`)
-	if out, err := m.Run(within(t, bootLimit), "cairnctl install --yes --then poweroff 2>&1"); err != nil {
-		t.Fatal(out, err)
-	}
+	fails(t, m, older+"cairnctl install --yes", `nothing is changed: .* this system is the older 0.0.1`)
+	does(t, m, "umount /usr/lib/cairn/release.json; cairnctl install --yes --then poweroff")
 	restart(t, m, alone)
 	expect(t, m, `node till-1, slot b \(confirmed\)`)
-	prints(t, m, "cat /var/kept; cairnctl poweroff", `^mine\n`)
+	answers(t, m, "cat /var/kept; cairnctl poweroff", `^mine\b`)
 
 	t.Run("cuts on an empty disk", func(t *testing.T) { first.boot(t, 20, `installation incomplete|node till-1, slot a`) })
 	t.Run("cuts over Cairn", func(t *testing.T) { second.boot(t, 8, `node till-1, slot [ab] \(confirmed\)`) })
@@ -88,8 +86,7 @@ func TestVMInstall(t *testing.T) {
 
 // TestVMInstallRefuses lets a silent USB drive find a disk with somebody's files, and then gives it erase: true.
 func TestVMInstallRefuses(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install")
+	lane.Long(t, 2, lane.VM)
 	target := emptyDisk(t)
 	if out, err := exec.Command("mke2fs", "-q", "-t", "ext4", "-L", "photos", target, "64M").CombinedOutput(); err != nil {
 		t.Fatalf("mke2fs: %v\n%s", err, out)
@@ -101,7 +98,7 @@ func TestVMInstallRefuses(t *testing.T) {
 	power(t, m)
 	const refusal = `/dev/vdb +5.0 GB is not blank.* photos ext4.*erase: true`
 	expect(t, m, refusal)
-	prints(t, m, "cairnctl status || true", `Cairn is not installed: .*`+refusal)
+	showsStatus(t, m, `Cairn is not installed: .*`+refusal)
 	must(t, m.Kill())
 	if after, err := os.Stat(target); err != nil || !after.ModTime().Equal(before.ModTime()) {
 		t.Fatalf("the refused disk was written: %v", err)
@@ -123,8 +120,7 @@ func TestVMInstallRefuses(t *testing.T) {
 // TestVMInstallAsks starts a USB drive without configuration by UEFI, and answers on its console. One of the two other disks has
 // sectors of 4096 bytes.
 func TestVMInstallAsks(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install")
+	lane.Long(t, 4, lane.VM)
 	input, answer := keyboard(t)
 	m := vmWith(t, VMOptions{Firmware: vm.UEFI, Input: input}, "")
 	other := filepath.Join(t.TempDir(), "other.img")
@@ -140,7 +136,7 @@ func TestVMInstallAsks(t *testing.T) {
 	expect(t, m, `ALL OF /dev/vdb`, `Cairn is installed on /dev/vdb`)
 	restart(t, m, large)
 	expect(t, m, `was grown to the end`, `node till-2, slot a \(confirmed\)`)
-	prints(t, m, "cat /sys/block/vda/queue/logical_block_size", `^4096`)
+	shows(t, m, "cat /sys/block/vda/queue/logical_block_size", `^4096`)
 }
 
 // cutter records what an installation writes to a disk, and boots what a power cut would leave.
@@ -202,8 +198,7 @@ func (c cutter) boot(t *testing.T, n int, pattern string) {
 
 // TestVMISO starts the CD by either firmware. By BIOS it installs silently, and by UEFI it runs from memory.
 func TestVMISO(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/live", "pkg/build/iso")
+	lane.Long(t, 3, lane.VM)
 	b, err := image.New(t.Context(), image.Options{Repo: "../.."})
 	must(t, err)
 	fromCD := func(t *testing.T, firmware vm.Firmware, keys string) (*VM, []string) {
@@ -219,7 +214,7 @@ func TestVMISO(t *testing.T) {
 		expect(t, m, `Cairn is installed on /dev/vda`, `installed on /dev/vda already`)
 		must(t, m.Kill())
 		restart(t, m, drive(target, "virtio-blk-pci,bootindex=1"))
-		prints(t, m, "cairnctl status || true", `(?s)till-3.*a \(confirmed\)`)
+		showsStatus(t, m, `(?s)till-3.*a \(confirmed\)`)
 	})
 	t.Run("uefi", func(t *testing.T) {
 		m, cd := fromCD(t, vm.UEFI, "kernel_args: [quiet]")
@@ -227,7 +222,7 @@ func TestVMISO(t *testing.T) {
 		power(t, m)
 		expect(t, m, `kernel_args count only once`, `services started`)
 		t.Logf("services started %.0f s after power-on", time.Since(m.PowerOn()).Seconds())
-		shows(t, m, "cairnctl status", `the system runs from memory`)
+		showsStatus(t, m, `the system runs from memory`)
 		noPhaseFailed(t, m)
 	})
 }
@@ -275,8 +270,7 @@ func k3osDisk(t *testing.T, key string) string {
 
 // TestVMTakeover takes a disk of k3OS over. The power is cut when the disk has been erased.
 func TestVMTakeover(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install", "pkg/store/k3s")
+	lane.Long(t, 6, lane.VM)
 	m := vmWith(t, VMOptions{MemoryMiB: 2048}, "cairn: {install: {silent: true, power_off: true}}")
 	target := k3osDisk(t, m.publicKey())
 	m.o.Drive = slices.Concat(drive(m.Disk(), "virtio-blk-pci,bootindex=1"), drive(target, "virtio-blk-pci"))
@@ -286,8 +280,8 @@ func TestVMTakeover(t *testing.T) {
 	restart(t, m, m.o.Drive)
 	expect(t, m, `continue with the copy`, `Cairn is installed on /dev/vdb`)
 	restart(t, m, drive(target, "virtio-blk-pci,bootindex=1"))
-	prints(t, m, "kubectl get nodes -l shop=7", `k3os-4711 +Ready`)
-	prints(t, m, "kubectl -n shop exec deploy/till -- /bin/busybox sh -c 'cat /sales/monday /home/notes; echo $PIN'", `^42 loaves\nmine\n4711\n`)
+	shows(t, m, "kubectl get nodes -l shop=7", `k3os-4711 +Ready`)
+	shows(t, m, "kubectl -n shop exec deploy/till -- /bin/busybox sh -c 'cat /sales/monday /home/notes; echo $PIN'", `^42 loaves\nmine\n4711$`)
 	t.Log(shows(t, m, "kubectl -n shop get svc/till ep/printer cm/own; kubectl -n shop get ing,cronjob,pdb,hpa,breads",
 		`(?s)10\.43\.7\.7 +10\.0\.2\.15.*192\.0\.2\.9:9100.*configmap/own.*ingress.*cronjob.*poddisruptionbudget.*horizontalpodautoscaler.*rye`))
 	shows(t, m, "kubectl -n shop get cm/from-chart -o name", `^configmap/from-chart$`)

@@ -1,24 +1,20 @@
 package runner
 
 import (
-	"regexp"
 	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
-	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/kernel"
 	"github.com/cairn-os/cairn/pkg/build/progress"
-	"github.com/cairn-os/cairn/pkg/build/target"
 )
 
 // TestVMBootDisks boots from each kind of disk by each firmware. The drivers are modules of the initramfs.
 func TestVMBootDisks(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/drivers", "pkg/linux/module", "init/internal/early")
+	lane.Long(t, 6, lane.VM)
 	built := builtImage(t)
 	const boots = "drive=disk,bootindex=1"
 	for _, tt := range []struct{ name, devices, driver string }{
@@ -44,10 +40,10 @@ func TestVMBootDisks(t *testing.T) {
 				expect(t, m, `was grown to the end`, `slot a \(confirmed\)`)
 				shows(t, m, "cat /sys/module/"+tt.driver+"/initstate", "^live$")
 				if tt.name == "NVMe" {
-					shows(t, m, "cairnctl status | grep ^Wear", "^Wear +nvme0n1 has used 0% of its rated life$")
+					showsStatus(t, m, "(?m)^Wear +nvme0n1 has used 0% of its rated life$")
 					return
 				}
-				does(t, m, "! cairnctl status | grep ^Wear")
+				lacks(t, showsStatus(t, m, ""), "(?m)^Wear")
 			})
 		}
 	}
@@ -55,28 +51,25 @@ func TestVMBootDisks(t *testing.T) {
 
 // TestVMKernel looks at what init makes of Debian's kernel, and at what other people's software needs of it.
 func TestVMKernel(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "kernel-config", "pkg/build/kernel", "pkg/build/drivers", "pkg/linux/module")
+	lane.Long(t, 2, lane.VM)
 	m := newTestVM(t, builtImage(t), VMOptions{Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
 	command(t, m, "true")
 	for line, want := range map[string]string{
-		"head -c 2 /sys/kernel/btf/vmlinux | xxd -p":                                            "^9feb$",
-		"grep DEBUG_INFO_BTF= /boot/config-$(uname -r)":                                         "=y$",
-		"cat /sys/kernel/mm/transparent_hugepage/enabled":                                       `\[madvise\]`,
-		"cat /sys/kernel/security/lsm":                                                          "^lockdown,capability,landlock,yama,apparmor,bpf",
-		"sysctl -n kernel.io_uring_disabled kernel.hardlockup_panic":                            "^2\n1$",
-		"cat /sys/module/pstore/parameters/backend":                                             "^ramoops$",
-		"cat /proc/sys/kernel/tainted":                                                          "^0$",
-		"cat /sys/class/watchdog/*/identity":                                                    "^i6300ESB timer\niTCO_wdt$",
-		"true < /dev/net/tun; cat /sys/module/tun/initstate":                                    "^live$", // opening it loads the module
-		"ip link add v type wireguard && echo made":                                             "^made$",
-		"lsblk -no NAME /dev/vda6; findmnt -no FSTYPE /var":                                     "^vda6\next4$",
-		"for m in dccp sctp rds tipc n_hdlc algif_aead hfs; do modprobe -q $m && echo $m; done": "^$",
+		"head -c 2 /sys/kernel/btf/vmlinux | xxd -p":                                              "^9feb$",
+		"grep DEBUG_INFO_BTF= /boot/config-$(uname -r)":                                           "=y$",
+		"cat /sys/kernel/mm/transparent_hugepage/enabled":                                         `\[madvise\]`,
+		"cat /sys/kernel/security/lsm":                                                            "^lockdown,capability,landlock,yama,apparmor,bpf",
+		"sysctl -n kernel.io_uring_disabled kernel.hardlockup_panic":                              "^2\n1$",
+		"cat /sys/module/pstore/parameters/backend":                                               "^ramoops$",
+		"cat /proc/sys/kernel/tainted":                                                            "^0$",
+		"cat /sys/class/watchdog/*/identity":                                                      "^i6300ESB timer\niTCO_wdt$",
+		"true < /dev/net/tun; cat /sys/module/tun/initstate":                                      "^live$", // opening it loads the module
+		"ip link add v type wireguard && echo made":                                               "^made$",
+		"lsblk -no NAME /dev/vda6; findmnt -no FSTYPE /var":                                       "^vda6\next4$",
+		"for m in dccp sctp rds tipc n_hdlc algif_aead hfs; do ! modprobe -q $m || echo $m; done": "^$",
 	} {
-		if got := does(t, m, "{ "+line+"\n} 2>&1; true"); !regexp.MustCompile(want).MatchString(got) {
-			t.Errorf("%s: %q; want %s", line, got, want)
-		}
+		answers(t, m, line, want)
 	}
 	for who, modules := range map[string]string{
 		"Longhorn":  "iscsi_tcp dm_crypt nfs nfsv4 xfs nvme_tcp vfio_pci uio_pci_generic ublk_drv",
@@ -85,9 +78,7 @@ func TestVMKernel(t *testing.T) {
 		"Calico":    "ipip ipt_rpfilter ip6t_rpfilter ipt_REJECT xt_addrtype xt_bpf xt_conntrack xt_ipvs xt_multiport xt_sctp xt_u32 ip_set_hash_net",
 		"Tailscale": "tun iptable_filter iptable_nat iptable_mangle ip6table_filter ip6table_nat xt_MASQUERADE",
 	} {
-		if out := does(t, m, "modprobe -a "+modules+" 2>&1; true"); out != "" {
-			t.Errorf("%s needs modules that do not load: %s", who, out)
-		}
+		t.Run(who, func(t *testing.T) { answers(t, m, "modprobe -a "+modules, "^$") })
 	}
 	// As Longhorn makes an encrypted volume.
 	got := does(t, m, `cd /tmp && truncate -s 20M disk && printf secret > key && loop=$(losetup -f --show disk) &&
@@ -101,12 +92,18 @@ func TestVMKernel(t *testing.T) {
 
 // TestVMCrashLog crashes the kernel. Its log must survive each firmware, which uses the same memory while the machine restarts.
 func TestVMCrashLog(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "kernel-config", "pkg/build/kernel", "pkg/build/drivers", "pkg/linux/module", "pkg/boot/crashlog")
+	lane.Long(t, 3, lane.VM)
+	testCrashLog(t)
+}
+
+// TestBoardCrashLog leaves out armv7, for which Debian's kernel keeps no log of a crash.
+func TestBoardCrashLog(t *testing.T) {
+	lane.Release(t, 6, lane.ARM64)
+	testCrashLog(t)
+}
+
+func testCrashLog(t *testing.T) {
 	built := builtImage(t)
-	if built.Target == target.ARMv7 {
-		t.Skip("Debian's kernel for armv7 keeps no log of a crash")
-	}
 	for _, firmware := range vm.Firmwares(built.Target) {
 		t.Run(string(firmware), func(t *testing.T) {
 			m := newTestVM(t, built, VMOptions{Firmware: firmware, NoKASLR: true, Config: []byte("cairn: {" + idleAgent + "}")})
@@ -121,8 +118,7 @@ func TestVMCrashLog(t *testing.T) {
 
 // TestVMSmallKernel boots a server with --kernel small, and upgrades it to Debian's kernel.
 func TestVMSmallKernel(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
+	lane.Release(t, 40, lane.VM)
 	built := builtImage(t)
 	ctx := progress.NewContext(t.Context(), progress.New(t.Output()))
 	b, err := image.New(ctx, image.Options{Repo: "../..", Out: t.TempDir(), Target: built.Target, Kernel: kernel.Small})
@@ -130,12 +126,10 @@ func TestVMSmallKernel(t *testing.T) {
 	small, err := b.Image(ctx, false)
 	must(t, err)
 	r := newReleases(t, small, vary(t, built, variant.Variant{Version: nextVersion}))
-	u := newUpgrader(t, small, r, vm.Firmwares(built.Target)[0])
-	check(within(t, bootLimit), t, u, small, u.o.Dir)
-	shows(t, u, "uname -r", "-cairn$")
-	from := u.Console().Len()
-	command(t, u.VM, "cairnctl upgrade")
+	m := startUpgradingServer(t, small, r, vm.Firmwares(built.Target)[0])
+	shows(t, m, "uname -r", "-cairn$")
+	upgradeTo(t, m, nextVersion)
 	t.Logf("the upgrade took %.1f MB", float64(r.sent.Load())/1e6)
-	u.stays(t, built, nextVersion, slot.B, from)
-	shows(t, u, "uname -r", `\+deb`)
+	check(within(t, bootLimit), t, m, built, m.o.Dir)
+	shows(t, m, "uname -r", `\+deb`)
 }

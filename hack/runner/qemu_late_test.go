@@ -26,8 +26,7 @@ func withLateDrive(t *testing.T, seed, options string) (m *VM, plug func()) {
 // TestVMLateDevices plugs in a CD with a config file when init has begun to look for one. That file loads the only watchdog, and
 // sets the time back, as the driver of a hardware clock with an empty battery does.
 func TestVMLateDevices(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init/internal/system")
+	lane.Long(t, 2, lane.VM)
 	const userData = "hostname: from-cd\nboot_cmd: [date -s 2001-01-01]\nrun_cmd: [date +%s > /run/time]\ncairn: {modules: [softdog]}\n"
 	m, plug := withLateDrive(t, fmt.Sprintf(usbSeed, "from-seed", "data_sources: [cdrom]"), "media=cdrom,file="+cd(t, userData))
 	m.o.Drive = append(m.o.Drive, "-device", "ide-cd")                   // an empty drive, which comes first
@@ -49,8 +48,7 @@ func TestVMLateDevices(t *testing.T) {
 
 // TestVMLateSecondDisk plugs in a second disk when a silent installation has begun. It must refuse to choose.
 func TestVMLateSecondDisk(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/install", "pkg/linux/blockdev")
+	lane.Long(t, 3, lane.VM)
 	first := emptyDisk(t)
 	before, err := os.Stat(first)
 	must(t, err)

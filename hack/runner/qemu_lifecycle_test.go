@@ -2,6 +2,7 @@ package runner
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -10,55 +11,52 @@ import (
 	"github.com/cairn-os/cairn/hack/vm"
 )
 
-// lifecycleConfig is for a server at 10.89.0.11 that starts other machines on its wire, and upgrades from a URL. Its page is
-// fetched through its other card.
-const lifecycleConfig = `cairn:
-  cluster: {node_ip: [10.89.0.11]}
-  netboot: {enabled: true, dhcp_range: 10.89.0.100-10.89.0.199}
-  upgrade: {source: %s}
-  health: {settle: 10s, deadline: 10m}
-`
-
-// TestVMLifecycle is in every run. An emulated server takes minutes to boot, so one server does all of this: it serves a page,
-// enforces NetworkPolicies, installs another machine over the network, upgrades, rolls back and powers off.
+// TestVMLifecycle is the gate's test of the real image.
 func TestVMLifecycle(t *testing.T) {
-	lane.Require(t, "vm")
-	built := builtImage(t)
-	r := newReleases(t, vary(t, built, variant.Variant{Version: nextVersion}))
-	pace := newPace(t, busyPace)
-	m := newTestVM(t, built, VMOptions{
-		MemoryMiB: 2048, Pace: pace, Wire: vm.NewWire(nil), Address: mustPrefix("10.89.0.11"), Config: fmt.Appendf(nil, lifecycleConfig, r.url),
-	})
-	power(t, m)
-	check(within(t, bootLimit), t, m, built, m.o.Dir)
-	noPhaseFailed(t, m)
-	api, err := Access(within(t, bootLimit), m, built, m.o.Dir)
-	must(t, err)
-
-	blank := startBlankMachine(t, m) // it loads the system meanwhile, which is mostly waiting
-	if !t.Run("NetworkPolicy", (&shopMachine{VM: m, image: built.HelloTag}).testNetworkPolicy) {
-		return // a policy that is left would block the page
-	}
-	t.Run("netboot and installation", func(t *testing.T) {
-		expect(t, blank, `This machine is approved`, `install: .*root`, `node till-1, slot a`)
-		shows(t, operator{m}, "kubectl get nodes", `till-1 +Ready`)
-		t.Logf("Ready %.0f s after power-on", time.Since(blank.PowerOn()).Seconds())
-	})
-	t.Run("remote commands", func(t *testing.T) {
-		shows(t, m, "cairnctl --node till-1 status", `Host +till-1,`)
-		// Outside cairnd's cgroup, a command survives cairnd. Machines in namespaces may lack cgroups.
-		shows(t, m, "cairnctl --node $(hostname) version >/dev/null && cat /sys/fs/cgroup/cairn/remote/cpu.stat", `^usage_usec [1-9]`)
-	})
-	must(t, blank.Kill())
-	does(t, operator{m}, "kubectl delete node till-1 --ignore-not-found")
-	t.Run("upgrade and rollback", func(t *testing.T) { (&upgrader{m, api}).testThereAndBack(t, built, r) })
-	powerOff(t, m)
+	lane.Gate(t, lane.VM)
+	testLifecycle(t, vm.BIOS, func(*testing.T, *VM) {})
 }
 
-// startBlankMachine approves a machine with an empty disk as till-1, and switches it on at the wire of a server. It gets no pods.
-func startBlankMachine(t *testing.T, server *VM) *VM {
-	t.Helper()
-	does(t, server, "cairnctl machines approve --serial PF25 --hostname till-1 --config -",
-		"cairn: {taints: ['spare=true:NoSchedule'], network: {interfaces: {eth0: {addresses: [10.89.0.25/24], gateway: 10.89.0.11}}}}")
-	return blankMachine(t, server, vm.BIOS, 25, true, nil)
+func TestVMLifecycleByUEFI(t *testing.T) {
+	lane.Long(t, 13, lane.VM)
+	testLifecycle(t, vm.UEFI, restartNode)
+}
+
+// testLifecycle has a machine in QEMU serve a page, enforce NetworkPolicies, fail a trial, upgrade, and power off.
+//
+// An emulated control plane takes minutes to start, so the machine is the agent of a server in namespaces. An agent only dials out,
+// and QEMU's user network reaches the bridge. It has one processor, which avoids a race in QEMU, and runs in real time.
+func testLifecycle(t *testing.T, firmware vm.Firmware, underPolicies func(*testing.T, *VM)) {
+	built, spec := builtImage(t), first("backroom", "10.88.0.93")
+	spec.config = strings.Replace(spec.config, "{", "{taints: ['spare=true:NoSchedule'], ", 1) // all pods run in QEMU
+	f := newFleet(t, spec)
+	server, r := f.mustStart(spec), newReleases(t)
+	m := newTestVM(t, built, VMOptions{Firmware: firmware, CPUs: 1, Config: fmt.Appendf(nil,
+		"cairn: {server_url: %q, token: %s, upgrade: {source: %s}, health: {settle: 5s}}", server.API(), agentToken, r.url)})
+	power(t, m)
+	r.add(t, vary(t, built, variant.Variant{Version: nextVersion})) // while the machine boots
+	api := f.access(within(t, patience(server)), t, server.Name())
+	serves := func() {
+		t.Helper()
+		ctx, cancel := whileOn(within(t, bootLimit), m)
+		defer cancel()
+		if err := api.ServeHello(ctx, m, built.HelloTag, func(string) {}); err != nil {
+			t.Fatal(causeOf(ctx, err))
+		}
+		t.Logf("the page is served %.0f s after the first power-on", time.Since(m.PowerOn()).Seconds())
+	}
+	serves()
+	if !t.Run("NetworkPolicy", func(t *testing.T) { testNetworkPolicy(t, server, m, built.HelloTag, underPolicies) }) {
+		return // a policy that is left would block the page
+	}
+	t.Run("remote commands", func(t *testing.T) {
+		shows(t, server, "cairnctl --node vm-1 config show", `hostname = vm-1`)
+		// Outside cairnd's cgroup, a command survives cairnd. Machines in namespaces may lack cgroups.
+		answers(t, m, "cat /sys/fs/cgroup/cairn/remote/cpu.stat", `^usage_usec [1-9]`)
+	})
+	failTrial(t, m, nextVersion)
+	upgradeTo(t, m, nextVersion)
+	serves()
+	noPhaseFailed(t, m)
+	powerOff(t, m)
 }

@@ -36,8 +36,7 @@ func selfSigned(t *testing.T, name string) (certificate, key string) {
 
 // TestVMWiFi joins each kind of network, without a boot between them. hostapd runs on the machine's second simulated radio.
 func TestVMWiFi(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/network", "kernel-config")
+	lane.Long(t, 3, lane.VM)
 	built := builtImage(t)
 	c, err := cache.Open("")
 	must(t, err)
@@ -73,8 +72,8 @@ func TestVMWiFi(t *testing.T) {
 		{eap + "wpa_key_mgmt=WPA-EAP", "enterprise: {method: peap, " + login + "stale, server_name: example.com}", "wifi: the network refuses the login"},
 	} {
 		does(t, m, "cat >/tmp/ap", fmt.Sprintf("interface=wlan1\nssid=net%d\nhw_mode=g\nchannel=6\nwpa=2\nrsn_pairwise=CCMP\n%s", i, tt.accessPoint))
-		does(t, m, "killall -q hostapd; while pidof hostapd; do :; done; /tmp/hostapd -B /tmp/ap")
-		apply(t, m, fmt.Sprintf("cairn: {network: {ca_certs: [%q]}, wifi: [{name: net%d, %s}]}", radius, i, tt.keys), "", "exit 0")
+		does(t, m, "killall -q hostapd || true; while pidof hostapd; do :; done; /tmp/hostapd -B /tmp/ap")
+		does(t, m, apply(fmt.Sprintf("cairn: {network: {ca_certs: [%q]}, wifi: [{name: net%d, %s}]}", radius, i, tt.keys), ""))
 		if tt.want[:5] == "wifi:" {
 			expect(t, m, tt.want)
 			continue
@@ -84,19 +83,20 @@ func TestVMWiFi(t *testing.T) {
 	}
 	does(t, m, "cd /tmp; wget -q "+url+"/usr/sbin/iw && chmod +x iw")
 	shows(t, m, "/tmp/iw dev wlan0 get power_save", "Power save: off")
-	shows(t, m, "/tmp/iw reg set DE; /tmp/iw reg get", "country DE: DFS-ETSI") // the kernel accepts the rules' signature
+	does(t, m, "/tmp/iw reg set DE")
+	shows(t, m, "/tmp/iw reg get", "country DE: DFS-ETSI") // the kernel accepts the rules' signature
 }
 
 // TestVMLastNetwork boots with an address of another network.
 func TestVMLastNetwork(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init")
+	lane.Long(t, 5, lane.VM)
 	m := newTestVM(t, builtImage(t), VMOptions{Config: []byte("cairn: {" + idleAgent + "}")})
 	power(t, m)
-	prints(t, m, "ls /var/lib/cairn/network", "reached.yaml")
+	shows(t, m, "ls /var/lib/cairn/network", "reached.yaml")
 	does(t, m, `echo 'cairn: {network: {interfaces: {eth0: {addresses: [192.0.2.7/24], gateway: 192.0.2.1}}}}' >/var/lib/cairn/config.yaml; cairnctl reboot`)
 	expect(t, m, `192.0.2.7/24: services started`, `THE NEW NETWORK SETTINGS REACH NOTHING`)
-	shows(t, m, "cairnctl status", `the configured network reached nothing`)
-	apply(t, m, `cairn: {network: {interfaces: {eth0: {addresses: [10.0.2.15/24], gateway: 10.0.2.2}}}}`, "", "exit 0")
-	shows(t, m, "cat /var/lib/cairn/network/reached.yaml; cairnctl status | grep -c 'reached nothing'", `(?s)gateway: 10.0.2.2\n0`)
+	showsStatus(t, m, `the configured network reached nothing`)
+	does(t, m, apply(`cairn: {network: {interfaces: {eth0: {addresses: [10.0.2.15/24], gateway: 10.0.2.2}}}}`, ""))
+	shows(t, m, "cat /var/lib/cairn/network/reached.yaml", `gateway: 10.0.2.2$`)
+	showsError(t, m, "cairnctl status"+countLines("reached nothing"), `^0\n`) // it has no server
 }

@@ -30,8 +30,7 @@ const (
 
 // TestVMScreen looks at a machine's display. With CAIRN_SCREENSHOTS=DIRECTORY it keeps the pictures for the manual.
 func TestVMScreen(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/machine/screen", "pkg/linux/vt")
+	lane.Long(t, 8, lane.VM)
 	t.Run("shop", testShopScreen)
 	t.Run("frame buffer", func(t *testing.T) {
 		m := startWithDisplay(t, vm.UEFI, "cairn: {"+idleAgent+"}")
@@ -41,10 +40,10 @@ func TestVMScreen(t *testing.T) {
 	})
 	t.Run("installer", func(t *testing.T) {
 		m := startWithDisplay(t, vm.BIOS, "cairn: {install: {device: ask}}")
-		shows(t, m, "cairnctl status", `(?s)cairnd +ready.*install-tty1`)
+		showsStatus(t, m, `(?s)cairnd +ready.*install-tty1`)
 		does(t, m, "cairnctl restart cairnd")
 		shows(t, m, readScreen, "IS NOT KNOWN") // init's text, which no cairnd replaces
-		shows(t, m, "cairnctl status", `cairnd +ready`)
+		showsStatus(t, m, `cairnd +ready`)
 		screenSays(t, does(t, m, activeTerminal), `^tty1$`)
 	})
 }
@@ -52,7 +51,7 @@ func TestVMScreen(t *testing.T) {
 func testShopScreen(t *testing.T) {
 	m := startWithDisplay(t, vm.BIOS, `cairn: {password: secret, health: {support_text: "IT support: 0800 555 0199\nEvery day from 6 to 22"}}`)
 	expect(t, m, `node vm-1 Ready after`) // asking by ssh meanwhile would slow the boot
-	shows(t, m, "cairnctl status", `^Healthy`)
+	showsStatus(t, m, `^Healthy`)
 	keepPicture(t, "healthy", awaitBanner(t, m, "green"))
 	screenSays(t, does(t, m, readScreen), "THIS COMPUTER IS WORKING", "IT support: 0800 555 0199 +Every day", `Name +vm-1 `,
 		`Address +10\.0\.2\.15 `, `Version +\d`, `Cable +connected`, `Gateway +answers`)

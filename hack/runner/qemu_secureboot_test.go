@@ -36,8 +36,7 @@ var enrolment = []struct{ screen, key string }{
 
 // TestVMSecureBoot gives a PC with Microsoft's keys a USB drive or a CD. A person enrols the certificate, and Cairn installs itself.
 func TestVMSecureBoot(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/build/grub", "pkg/build/secureboot")
+	lane.Long(t, 6, lane.VM)
 	seed := fmt.Sprintf(usbSeed, "till-1", "install: {silent: true, power_off: true}")
 	for name, medium := range map[string]func(*testing.T, *VM) []string{
 		"USB drive": func(_ *testing.T, m *VM) []string {
@@ -62,7 +61,8 @@ func TestVMSecureBoot(t *testing.T) {
 			}
 			expect(t, m, `Cairn is installed on /dev/vda`)
 			restart(t, m, drive(target, "virtio-blk-pci,bootindex=1"))
-			shows(t, m, "cairnctl status; cat /sys/kernel/security/lockdown", `(?s)till-1.*Secure Boot +on.*\[integrity\]`)
+			showsStatus(t, m, `(?s)till-1.*Secure Boot +on`)
+			answers(t, m, "cat /sys/kernel/security/lockdown", `\[integrity\]`)
 			noPhaseFailed(t, m)
 		})
 	}
@@ -70,8 +70,7 @@ func TestVMSecureBoot(t *testing.T) {
 
 // TestVMMeasuredBoot has a thief try the three ways to run code in GRUB that the TPM does not see. Secure Boot is off.
 func TestVMMeasuredBoot(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/grub")
+	lane.Long(t, 2, lane.VM)
 	m := newTestVM(t, builtImage(t), VMOptions{Firmware: vm.UEFI, TPM: true, Config: []byte("cairn: {" + agentKeys + "}")})
 	steps, err := slot.EncodeBlock(slot.Size, slot.Variable{Name: "watchdog", Value: "outb/0x80/0x1"})
 	must(t, err)

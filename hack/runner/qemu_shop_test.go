@@ -14,8 +14,7 @@ import (
 
 // TestVMShop does to a machine with 1 GiB what happens in shops. It must be Ready again each time, without a hand.
 func TestVMShop(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init", "pkg/store/space", "kernel-config")
+	lane.Long(t, 15, lane.VM)
 	s := newShopMachine(t, 1, "")
 	for _, tt := range []struct {
 		name string
@@ -23,7 +22,6 @@ func TestVMShop(t *testing.T) {
 	}{
 		{"a pod forks without end", s.testForks},
 		{"a file server is gone", s.testHangingMount},
-		{"a process hangs", s.testHangingProcess},
 		{"the disk has an error", s.testDiskError},
 		{"the disk is full", s.testFullDisk},
 	} {
@@ -102,14 +100,6 @@ func (s *shopMachine) testHangingMount(t *testing.T) {
 	s.ready(t)
 }
 
-func (s *shopMachine) testHangingProcess(t *testing.T) {
-	from := s.Console().Len()
-	does(t, s, `kill -STOP $(cat /sys/fs/cgroup/cairn/node/cgroup.procs)`)
-	_, from = s.says(t, "node .*no sign of life", from, bootLimit)
-	s.says(t, "node ready", from, bootLimit)
-	s.ready(t)
-}
-
 func (s *shopMachine) testDiskError(t *testing.T) {
 	from := s.Console().Len()
 	does(t, s, `echo test > /sys/fs/ext4/$(basename $(grep " /var " /proc/mounts | cut -d" " -f1))/trigger_fs_error`)
@@ -117,15 +107,14 @@ func (s *shopMachine) testDiskError(t *testing.T) {
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
-	if out := does(t, s, "cairnctl status || true"); !strings.Contains(out, "repairs within a day: 1") {
-		t.Errorf("the status does not tell of the repair:\n%s", out)
-	}
+	showsStatus(t, s, "repairs within a day: 1")
 }
 
 func (s *shopMachine) testFullDisk(t *testing.T) {
 	const file = "/var/till.db"
 	from := s.Console().Len()
-	does(t, s, "dd if=/dev/zero of="+file+" bs=1M; sync; cairnctl reboot")
+	fails(t, s, "dd if=/dev/zero of="+file+" bs=1M", "No space left")
+	does(t, s, "sync; cairnctl reboot")
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)

@@ -28,20 +28,11 @@ const (
 	shortPower = 15 * time.Second
 )
 
-// command runs a command once the machine's SSH server and daemon answer.
+// command runs a command line once cairnd answers.
 func command(t *testing.T, m *VM, line string) {
 	t.Helper()
-	ctx := within(t, trialLimit)
-	err := pollSlowly(ctx, m.Name()+" can be asked", func(ctx context.Context) error {
-		_, err := m.Run(ctx, "cairnctl upgrade status")
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if out, err := m.Run(ctx, line); err != nil {
-		t.Fatalf("%s: %v\n%s", line, err, out)
-	}
+	upgradesOf(t, m)
+	does(t, m, line)
 }
 
 // expect waits for lines on the console, one after the other.
@@ -57,22 +48,24 @@ func expect(t *testing.T, m *VM, lines ...string) {
 	}
 }
 
-// TestVMSweep is the sample of the power-cut sweep that every run of the tests has: of what an upgrade writes to the disk of the
-// real image all power cuts are judged. A thorough run boots a few. "build.sh test sweep" is the whole.
+// TestVMSweep is the sample of the power-cut sweep in the gate: it judges all power cuts of what an upgrade writes to the disk of
+// the real image. The tests named TestSweep… are the whole.
 func TestVMSweep(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Gate(t, lane.VM)
 	r := sample(t)
 	t.Run("judged", r.judge)
 	t.Run("wrong orders", r.testWrongOrders)
-	t.Run("booted", func(t *testing.T) {
-		lane.Long(t, "images", "pkg/boot", "pkg/upgrade")
-		r.boot(t, 5)
-	})
+}
+
+// TestVMSweepBoots boots a few of the states that TestVMSweep judges.
+func TestVMSweepBoots(t *testing.T) {
+	lane.Long(t, 4, lane.VM)
+	sample(t).boot(t, 5)
 }
 
 // TestSweepConfirmed sweeps an upgrade that stays, and the way back from it by command.
 func TestSweepConfirmed(t *testing.T) {
-	lane.Require(t, "sweep")
+	lane.Release(t, 55, lane.VM)
 	r := record(t, "confirmed", shopServer, inQEMU(func(t *testing.T, s shop) {
 		expect(t, s.VM, `node .* Ready after`)
 		command(t, s.VM, "cairnctl upgrade")
@@ -87,7 +80,7 @@ func TestSweepConfirmed(t *testing.T) {
 
 // TestSweepGivenUp sweeps an upgrade to a release that does not become healthy, so that the machine goes back by itself.
 func TestSweepGivenUp(t *testing.T) {
-	lane.Require(t, "sweep")
+	lane.Release(t, 35, lane.VM)
 	r := record(t, "given-up", lonelyAgent, inQEMU(func(t *testing.T, s shop) {
 		command(t, s.VM, "cairnctl upgrade")
 		expect(t, s.VM, `slot a \(confirmed\)`, `slot b \(trial\)`, `failed its trial`, `slot a \(confirmed\)`)
@@ -127,7 +120,7 @@ func (r *recording) testWrongOrders(t *testing.T) {
 // are fetched and written, when they are armed, during the trial, and on the way back; how far each comes depends on this
 // machine's speed. Every start comes to a version without a hand.
 func TestSweepKilled(t *testing.T) {
-	lane.Require(t, "sweep")
+	lane.Release(t, 45, lane.VM)
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprintf("machine %d", seed+1), func(t *testing.T) {
 			t.Parallel()
@@ -159,8 +152,7 @@ func testKilled(t *testing.T, rng *rand.Rand, cuts int) {
 		slots.WriteString(now)
 	}
 	power(t, s.VM)
-	u := &upgrader{VM: s.VM}
-	st := u.await(t, trialLimit, "no upgrade is open", func(st upgradeStatus) error {
+	st := awaitUpgrades(t, s, "no upgrade is open", func(st upgradeStatus) error {
 		return unless(st.Slot == slot.A && st.Trial == "" && st.Doing == "" && st.Problem == "", "slot %s: %q, %q", st.Slot, st.Doing, st.Problem)
 	})
 	t.Logf("%d power cuts in %.0f s; the slots that started: %s; at last %s", slots.Len(), time.Since(begin).Seconds(), slots.String(), st.Last.Describe())
@@ -208,7 +200,7 @@ func (s shop) keepUpgrading(ctx context.Context) (upgradeStatus, error) {
 
 // TestSweepShortPower cuts the power of a machine early in each of its first 30 boots. Its slot is confirmed and must go on to boot.
 func TestSweepShortPower(t *testing.T) {
-	lane.Require(t, "sweep")
+	lane.Release(t, 15, lane.VM)
 	t.Parallel()
 	m := newTestVM(t, builtImage(t), VMOptions{Config: fmt.Appendf(nil, lonelyAgent, "http://10.0.2.2:1")})
 	slots := shortBoots(t, m, 30)
@@ -222,7 +214,7 @@ func TestSweepShortPower(t *testing.T) {
 
 // TestSweepShortTrial does the same to a machine with an upgrade on trial, which must end that: the tries run out.
 func TestSweepShortTrial(t *testing.T) {
-	lane.Require(t, "sweep")
+	lane.Release(t, 6, lane.VM)
 	t.Parallel()
 	s, _ := newShop(t, lonelyAgent)
 	power(t, s.VM)
@@ -234,16 +226,8 @@ func TestSweepShortTrial(t *testing.T) {
 		t.Errorf("slots %s were started; want %s", slots, want)
 	}
 	power(t, s.VM)
-	command(t, s.VM, "true")
-	u := &upgrader{VM: s.VM}
-	err := poll(within(t, trialLimit), "the trial is over", func(ctx context.Context) (bool, error) {
-		st := u.status(ctx, t)
-		return st.Doing == "" && st.Trial == "" && st.Confirmed == slot.A && st.Last != nil && st.Last.Verdict == history.RolledBack, nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Logf("after 8 power cuts it says: %s", u.status(within(t, time.Minute), t).Last.Describe())
+	st := awaitRollback(t, s, nextVersion, slot.A)
+	t.Logf("after 8 power cuts it says: %s", st.Last.Describe())
 }
 
 // starting is what the boot selector says of the slot that it starts.

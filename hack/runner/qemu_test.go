@@ -28,10 +28,8 @@ const bootLimit = 20 * time.Minute
 
 func newTestVM(t *testing.T, built *image.Output, o VMOptions) *VM {
 	t.Helper()
-	o.Name, o.Dir, o.DiskSize, o.Watchdog = "vm-1", t.TempDir(), cmp.Or(o.DiskSize, 6<<30), true
-	if o.MemoryMiB == 0 {
-		o.MemoryMiB = 1024
-	}
+	o.Name, o.DiskSize, o.MemoryMiB = cmp.Or(o.Name, "vm-1"), cmp.Or(o.DiskSize, 6<<30), cmp.Or(o.MemoryMiB, 1024)
+	o.Dir, o.Watchdog, o.Console = t.TempDir(), true, watchRestarts(t, o.Name)
 	m, err := NewVM(built, o)
 	if err != nil {
 		t.Fatal(err)
@@ -47,9 +45,6 @@ func newPace(t *testing.T, slower int) vm.Pace {
 	return pace
 }
 
-// staleBreakpoint is what Linux prints when QEMU runs an outdated translation of code that Linux has patched.
-var staleBreakpoint = regexp.MustCompile(`Oops: int3`)
-
 func power(t *testing.T, m *VM) {
 	t.Helper()
 	if err := m.Start(t.Context()); err != nil {
@@ -60,9 +55,6 @@ func power(t *testing.T, m *VM) {
 		if t.Failed() {
 			t.Logf("the console's end:\n%s", m.Console().Tail(60))
 		}
-		if l, ok := m.Console().Find(staleBreakpoint); ok && !m.machine.KVM {
-			t.Logf("the kernel crashed, probably by a bug of QEMU (see hack/README.md): %s", l.Text)
-		}
 		if err := m.Kill(); err != nil {
 			t.Error(err)
 		}
@@ -72,8 +64,16 @@ func power(t *testing.T, m *VM) {
 // TestVMFirmware boots the image by either firmware to a served page, and
 // shuts it down by its power button.
 func TestVMFirmware(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build")
+	lane.Long(t, 8, lane.VM)
+	testFirmware(t)
+}
+
+func TestBoardFirmware(t *testing.T) {
+	lane.Release(t, 15, lane.ARM64, lane.ARMv7)
+	testFirmware(t)
+}
+
+func testFirmware(t *testing.T) {
 	built := builtImage(t)
 	pace := newPace(t, busyPace)
 	for _, firmware := range vm.Firmwares(built.Target) {
@@ -91,22 +91,19 @@ func TestVMFirmware(t *testing.T) {
 
 // TestVMStartupWeight looks at the CPU weight of a control plane that cannot finish its start: its datastore is not there.
 func TestVMStartupWeight(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/boot/supervise")
+	lane.Long(t, 1, lane.VM)
 	m := newTestVM(t, builtImage(t), VMOptions{Config: []byte("cairn: {datastore: {endpoint: 'https://10.0.2.2:1'}}\n")})
 	power(t, m)
 	const weights = "cd /sys/fs/cgroup/cairn && cat control/cpu.weight node/cpu.weight"
-	prints(t, m, weights, `^500\n100\n$`)
-	prints(t, m, "cairnctl stop control >/dev/null && "+weights, `^100\n100\n$`)
+	shows(t, m, weights, `^500\n100$`)
+	does(t, m, "cairnctl stop control")
+	shows(t, m, weights, `^100\n100$`)
 }
 
 // powerOff presses the power button and expects an orderly end.
 func powerOff(t *testing.T, m *VM) {
 	t.Helper()
 	must(t, m.Stop(within(t, bootLimit)))
-	if l, ok := m.Console().Find(outlived); ok {
-		t.Errorf("a process outlived its grace period: %s", l.Text)
-	}
 	checkDataClean(t, m)
 }
 
@@ -149,7 +146,7 @@ func checkDataClean(t *testing.T, m *VM) {
 // TestVMFlippedByte changes one byte of the root file system and expects the
 // kernel to refuse it and the console to say so.
 func TestVMFlippedByte(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Gate(t, lane.VM)
 	built := builtImage(t)
 	root, err := os.ReadFile(built.Root)
 	if err != nil {
@@ -175,8 +172,7 @@ func TestVMFlippedByte(t *testing.T) {
 
 // TestVMPulledPlug pulls the plug right after a pod was created, ten times.
 func TestVMPulledPlug(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init", "pkg/store")
+	lane.Release(t, 30, lane.VM)
 	built := builtImage(t)
 	m := newTestVM(t, built, VMOptions{})
 	power(t, m)

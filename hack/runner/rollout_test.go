@@ -15,36 +15,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/cairn-os/cairn/hack/lane"
-	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/hack/vm"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
-
-// TestVMClusterUpgrade rolls a version out over three servers and two agents that run the disk image in QEMU.
-func TestVMClusterUpgrade(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t)
-	built := builtImage(t)
-	r := newReleases(t, built, vary(t, built, variant.Variant{Version: nextVersion}))
-	f := newWiredVMs(t, fmt.Sprintf("upgrade: {source: %q}, health: {settle: 10s, deadline: 10m}", r.url))
-	defer f.explain(t)
-	if !t.Run("forms", func(sub *testing.T) { f.testForms(t, sub) }) {
-		return
-	}
-	t.Run("upgrades", func(t *testing.T) {
-		ctx := within(t, 2*time.Hour)
-		all := servers{pace: f.pace}
-		for _, m := range f.all[:3] {
-			c, err := Access(ctx, m, built, t.TempDir())
-			if err != nil {
-				t.Fatal(err)
-			}
-			all.all = append(all.all, c)
-		}
-		all.testRollOut(ctx, t, f.server, nextVersion)
-	})
-}
 
 // servers are clients of a cluster's servers, one of which answers at any time. One goroutine uses them.
 type servers struct {

@@ -33,10 +33,14 @@ func debianFiles(t *testing.T, packages ...string) string {
 	archive, err := thirdparty.DebianArchive(t.Context())
 	must(t, err)
 	dir := t.TempDir()
-	named, err := archive.Named(t.Context(), packages...)
-	must(t, err)
-	debs, err := archive.Fetch(t.Context(), named)
-	must(t, err)
+	var debs []string
+	must(t, debian.WithSteadyLists(t.Context(), func() error {
+		named, err := archive.Named(t.Context(), packages...)
+		if err == nil {
+			debs, err = archive.Fetch(t.Context(), named)
+		}
+		return err
+	}, archive))
 	must(t, archive.Unpack(t.Context(), dir, debs))
 	return dir
 }

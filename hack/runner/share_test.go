@@ -82,8 +82,7 @@ func (w *slowWriter) Write(data []byte) (int, error) {
 
 // TestNativeSharing has five nodes get a release, and a container image, over one slow connection.
 func TestNativeSharing(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "pkg/machine/neighbours")
+	lane.Long(t, 6, lane.Native)
 	const size = 48 << 20 // of each download
 	built := builtImage(t)
 	larger := func(version string) variant.Variant {

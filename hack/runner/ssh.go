@@ -90,20 +90,23 @@ func (s *Shell) login(conn net.Conn, auth ssh.AuthMethod) (*ssh.Client, error) {
 	return ssh.NewClient(c, channels, requests), nil
 }
 
+// errNoLogin says that a command did not start, because the machine let nobody log in.
+var errNoLogin = errors.New("no login")
+
 // Run runs a command line and returns what it printed on standard output.
 // Its error holds what it printed on standard error.
 func (s *Shell) Run(ctx context.Context, line string) (string, error) {
 	dialer := net.Dialer{Timeout: 30 * time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", s.addr)
 	if err != nil {
-		return "", err
+		return "", fmt.Errorf("%w: %w", errNoLogin, err)
 	}
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
 	defer stop()
 	client, err := s.login(conn, ssh.PublicKeys(s.signer))
 	if err != nil {
-		return "", fmt.Errorf("ssh %s: %w", s.addr, err)
+		return "", fmt.Errorf("ssh %s: %w: %w", s.addr, errNoLogin, err)
 	}
 	defer client.Close()
 	session, err := client.NewSession()

@@ -73,8 +73,11 @@ func poll(ctx context.Context, what string, cond func(context.Context) (bool, er
 func pollSlowly(ctx context.Context, what string, cond func(context.Context) error) error {
 	var last error
 	if err := retry.Poll(ctx, 500*time.Millisecond, func(ctx context.Context) bool {
-		last = cond(ctx)
-		return last == nil
+		err := cond(ctx)
+		if ctx.Err() == nil || last == nil { // an attempt that the deadline ended says less than the one before
+			last = err
+		}
+		return err == nil
 	}); err != nil {
 		return fmt.Errorf("wait until %s: %w", what, errors.Join(err, last))
 	}

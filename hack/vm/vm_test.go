@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -31,7 +30,7 @@ func say(line string) []byte {
 }
 
 func TestMachine(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 1, lane.VM)
 	disk := filepath.Join(t.TempDir(), "disk,1")
 	if err := os.WriteFile(disk, bootDisk(say("hello")), 0o600); err != nil {
 		t.Fatal(err)
@@ -72,54 +71,8 @@ func TestMachine(t *testing.T) {
 	}
 }
 
-// remapCode is a boot sector for two processors. The second switches a PCI device's memory on and off, as Linux does while it boots, and
-// then says "done". The first reads a constant register meanwhile, and says "wrong" if it changes. QEMU's emulation checks no segment
-// limits, so real mode reaches all addresses.
-func remapCode() []byte {
-	first := []byte{
-		0xfa, 0x31, 0xc0, 0x8e, 0xd8, // cli; xor ax,ax; mov ds,ax
-		0x66, 0xc7, 0x06, 0x00, 0x80, 0xea, 0x00, 0x7d, 0x00, // put "jmp 0:0x7d00" at 0x8000
-		0xa2, 0x04, 0x80, // and its last byte
-		0x67, 0x66, 0xc7, 0x05, 0x00, 0x03, 0xe0, 0xfe, 0x00, 0x45, 0x0c, 0x00, // APIC: reset the other processor
-		0x67, 0x66, 0xc7, 0x05, 0x00, 0x03, 0xe0, 0xfe, 0x08, 0x46, 0x0c, 0x00, // APIC: start it at 0x8000
-		0x67, 0x66, 0x81, 0x3d, 0x00, 0x00, 0xd0, 0xfe, 0x01, 0xa2, 0x86, 0x80, // cmp dword [0xfed00000],0x8086a201: the HPET's ID
-		0x74, 0xf2, // je to the cmp
-	}
-	second := []byte{
-		0x66, 0xb8, 0x04, 0x08, 0x00, 0x80, // mov eax,0x80000804: the command register of 00:01.0
-		0xba, 0xf8, 0x0c, 0x66, 0xef, // mov dx,0xcf8; out dx,eax
-		0xb2, 0xfc, 0xb9, 0x00, 0x10, // mov dl,0xfc; mov cx,4096
-		0x34, 0x02, 0xee, 0xe2, 0xfb, // xor al,2; out dx,al; loop to the xor
-	}
-	code := make([]byte, 0x100)
-	copy(code, append(first, say("wrong")...))
-	return slices.Concat(code, second, say("done"))
-}
-
-// TestMemoryMapChanges fails with QEMU 10.0, which then reads from the wrong device or aborts. See "QEMU" in hack/README.md.
-func TestMemoryMapChanges(t *testing.T) {
-	lane.Require(t, "vm")
-	if KVM(t.Context()) {
-		t.Skip("tests QEMU's emulation, and this machine has KVM")
-	}
-	disk := filepath.Join(t.TempDir(), "disk")
-	if err := os.WriteFile(disk, bootDisk(remapCode()), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	defer cancel()
-	m, err := Start(ctx, Config{Disk: disk, MemoryMiB: 64})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer m.Kill()
-	if said, err := m.WaitConsole(ctx, regexp.MustCompile(`done|wrong`)); err != nil || said.Text != "done" {
-		t.Errorf("the guest says %q, %v; want done", said.Text, err)
-	}
-}
-
 func TestStartReportsQEMU(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 1, lane.VM)
 	m, err := Start(t.Context(), Config{Disk: filepath.Join(t.TempDir(), "missing")})
 	if err != nil {
 		t.Fatal(err)
@@ -131,7 +84,7 @@ func TestStartReportsQEMU(t *testing.T) {
 
 // TestMachineEndsWithProcess ends a test's process without any cleanup, as the timeout of go test does.
 func TestMachineEndsWithProcess(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 1, lane.VM)
 	const diskVariable = "CAIRN_ABANDONED_DISK"
 	if disk := os.Getenv(diskVariable); disk != "" {
 		runUntilKilled(t, disk)
@@ -192,7 +145,7 @@ func runUntilKilled(t *testing.T, disk string) {
 
 // TestTrialGuest shows that the trial for KVM can pass: translation runs it.
 func TestTrialGuest(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 1, lane.VM)
 	if err := tryGuest(t.Context(), "tcg", emulatedCPU); err != nil {
 		t.Error(err)
 	}

@@ -74,11 +74,14 @@ func spawn(t *testing.T, dir string) *exec.Cmd {
 
 // TestKill kills the store while clients write, again and again: whatever it
 // acknowledged must be there afterwards, and revisions only grow.
-func TestKill(t *testing.T) {
-	rounds := 2
-	if lane.Thorough("pkg/store") {
-		rounds = 8
-	}
+func TestKill(t *testing.T) { testKill(t, 2) }
+
+func TestKillOften(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
+	testKill(t, 8)
+}
+
+func testKill(t *testing.T, rounds int) {
 	dir := t.TempDir()
 	acknowledged := map[string]string{} // key to the value last acknowledged
 	attempted := map[string]string{}    // key to the value that may be there instead

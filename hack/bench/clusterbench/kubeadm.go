@@ -76,7 +76,7 @@ func containerdText() []byte {
 }
 
 // kubeletText is what kubeadm writes. Where it trusts the defaults and the
-// lane needs another value, that is Cairn's as well: a disk that is nearly full
+// test needs another value, that is Cairn's as well: a disk that is nearly full
 // or cgroup v1 must not count against one side.
 func kubeletText() []byte {
 	return fmt.Appendf(nil, `apiVersion: kubelet.config.k8s.io/v1beta1

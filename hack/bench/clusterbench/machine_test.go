@@ -21,8 +21,7 @@ func TestMain(m *testing.M) {
 // TestMachine takes a machine of each kind through all that is measured, and
 // looks at the shape of what comes out: figures of a busy machine say nothing.
 func TestMachine(t *testing.T) {
-	lane.Require(t, "native")
-	lane.Long(t, "hack/bench")
+	lane.Long(t, 1, lane.Native)
 	if err := nodens.Available(); err != nil {
 		t.Skip(err)
 	}

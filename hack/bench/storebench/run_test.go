@@ -13,7 +13,7 @@ import (
 // TestRun measures briefly, and looks at the shape of what comes out: the
 // figures of a busy test machine say nothing.
 func TestRun(t *testing.T) {
-	lane.Long(t, "hack/bench")
+	lane.Long(t, 3, lane.Unit)
 	for _, tool := range []string{"apt-get", "autoreconf", "x86_64-linux-gnu-gcc", "dpkg-source"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skipf("cannot compile C here: %v", err)

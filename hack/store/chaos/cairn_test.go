@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/chaos/machines"
 	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
@@ -76,16 +77,34 @@ func peerAddress(n *machines.Node) string { return n.Address.String() + ":2380" 
 // TestCluster breaks a store of three members. The brief seeds kill, pause,
 // isolate, mute, deafen and fill the disk of whoever leads.
 func TestCluster(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
+	testCluster(t, brief(90, 6708, 12803))
+}
+
+func TestClusterWhole(t *testing.T) {
+	lane.Release(t, 35, lane.Unit)
+	testCluster(t, whole(t, 100))
+}
+
+func testCluster(t *testing.T, s series) {
 	binary, keys := build(t), t.TempDir()
 	ca, err := peertest.NewCA(keys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	runs(t, cluster{lone{binary}, ca, keys}, 3, 100, 90, 6708, 12803)
+	s.run(t, cluster{lone{binary}, ca, keys}, 3)
 }
 
 // TestLone breaks a store of one member.
-func TestLone(t *testing.T) { runs(t, lone{build(t)}, 1, 10, 1) }
+func TestLone(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
+	brief(1).run(t, lone{build(t)}, 1)
+}
+
+func TestLoneWhole(t *testing.T) {
+	lane.Release(t, 4, lane.Unit)
+	whole(t, 10).run(t, lone{build(t)}, 1)
+}
 
 // build compiles the store's program, with the environment that links dqlite.
 func build(t *testing.T) string {

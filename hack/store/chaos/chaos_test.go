@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/chaos/machines"
 )
 
@@ -27,32 +28,40 @@ func number(t *testing.T, name string, otherwise uint64) uint64 {
 	return n
 }
 
-// runs carries out full runs in the chaos lane, from seed 1 on, and elsewhere
-// brief ones of the seeds that are named.
-func runs(t *testing.T, target Target, count int, full uint64, brief ...uint64) {
+// series are runs of one length.
+type series struct {
+	length time.Duration
+	seeds  []uint64
+}
+
+// brief returns short runs of chosen seeds.
+func brief(seeds ...uint64) series { return series{6 * time.Second, seeds} }
+
+// whole returns full runs from seed 1 on. CAIRN_CHAOS_SEED and CAIRN_CHAOS_RUNS choose others.
+func whole(t *testing.T, count uint64) series {
+	s, first := series{length: 12 * time.Second}, number(t, "CAIRN_CHAOS_SEED", 1)
+	for i := range number(t, "CAIRN_CHAOS_RUNS", count) {
+		s.seeds = append(s.seeds, first+i)
+	}
+	return s
+}
+
+// run carries out the series on count nodes.
+func (s series) run(t *testing.T, target Target, count int) {
 	if err := machines.Available(); errors.Is(err, machines.ErrUnavailable) {
 		t.Skip(err)
-	}
-	length, seeds := 6*time.Second, brief
-	asked := os.Getenv("CAIRN_CHAOS_SEED")+os.Getenv("CAIRN_CHAOS_RUNS") != ""
-	if asked || os.Getenv("CAIRN_LANE") == "chaos" {
-		length, seeds = 12*time.Second, nil
-		first := number(t, "CAIRN_CHAOS_SEED", 1)
-		for seed := range number(t, "CAIRN_CHAOS_RUNS", full) {
-			seeds = append(seeds, first+seed)
-		}
 	}
 	output := os.Getenv("CAIRN_CHAOS_OUTPUT")
 	if output == "" {
 		output = filepath.Join(os.TempDir(), "cairn-chaos")
 	}
 	name := t.Name()
-	for _, seed := range seeds {
+	for _, seed := range s.seeds {
 		t.Run("seed="+strconv.FormatUint(seed, 10), func(t *testing.T) {
-			ctx, cancel := context.WithTimeout(t.Context(), length+2*recovery+2*startPatience)
+			ctx, cancel := context.WithTimeout(t.Context(), s.length+2*recovery+2*startPatience)
 			defer cancel()
 			r, err := Run(ctx, Options{
-				Target: target, Seed: seed, Nodes: count, Length: length,
+				Target: target, Seed: seed, Nodes: count, Length: s.length,
 				Dir: t.TempDir(), Output: filepath.Join(output, name), Keep: os.Getenv("CAIRN_CHAOS_KEEP") != "",
 			})
 			t.Logf("%s\n%s", r, strings.Join(r.Events, "\n"))
@@ -69,7 +78,7 @@ func runs(t *testing.T, target Target, count int, full uint64, brief ...uint64) 
 				t.Error(err)
 			}
 			if t.Failed() {
-				t.Logf("everything recorded is in %s; replay: CAIRN_CHAOS_SEED=%d CAIRN_CHAOS_RUNS=1 ./build.sh test chaos --run %s", r.Output, seed, name)
+				t.Logf("everything recorded is in %s; replay: CAIRN_CHAOS_SEED=%d CAIRN_CHAOS_RUNS=1 ./build.sh test --run '^%s$'", r.Output, seed, name)
 			}
 		})
 	}
@@ -99,4 +108,12 @@ func lastWords(t *testing.T, dir string) string {
 }
 
 // TestEtcd proves the checker: it must find nothing wrong with etcd.
-func TestEtcd(t *testing.T) { runs(t, etcdTarget{}, 3, 5, 90) }
+func TestEtcd(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
+	brief(90).run(t, etcdTarget{}, 3)
+}
+
+func TestEtcdWhole(t *testing.T) {
+	lane.Release(t, 2, lane.Unit)
+	whole(t, 5).run(t, etcdTarget{}, 3)
+}

@@ -7,6 +7,6 @@
 // Package machines provides the nodes' programs, networks, disks and clocks. A Target says how to start a program as one of
 // several nodes: the store itself, or the etcd that proves the checker.
 //
-//	./build.sh test chaos
-//	CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test chaos
+//	./build.sh test release --lane unit
+//	CAIRN_CHAOS_SEED=17 CAIRN_CHAOS_RUNS=1 ./build.sh test --run TestClusterWhole
 package chaos

@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/chaos/consistency"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
@@ -18,6 +19,7 @@ import (
 // TestPlanted spoils a sound store a little, and expects the checker to
 // notice. Unspoiled, it must find nothing.
 func TestPlanted(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
 	for _, tt := range []struct {
 		name  string
 		plant func(node int, c *clientv3.Client)

@@ -12,6 +12,7 @@ import (
 	"github.com/k3s-io/kine/pkg/server"
 	"github.com/sirupsen/logrus"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
 	"github.com/cairn-os/cairn/pkg/store"
 	"github.com/cairn-os/cairn/pkg/store/member"
@@ -20,6 +21,7 @@ import (
 // TestSpoiledBackend plants what matters most into the store's own backend:
 // a read of the past as the present, a write acknowledged and not done.
 func TestSpoiledBackend(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
 	for _, tt := range []struct {
 		name  string
 		spoil func(b *store.Backend) store.Source

@@ -3,6 +3,7 @@
 package powerloss_test
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/powerloss"
 )
 
@@ -281,6 +283,7 @@ func recordingFor(t *testing.T, operations int64) (*powerloss.Recording, uint64)
 // acknowledged is there, and nobody's hand is needed. The same recording on
 // disks that lie about flushes shows that the test would notice.
 func TestStore(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
 	n := cuts(t)
 	r, seed := recordingFor(t, int64(min(1_500+6*n, 9_000)))
 	t.Run("survives", func(t *testing.T) { survive(t, r, seed, n) })
@@ -321,6 +324,7 @@ func notSurvive(t *testing.T, r *powerloss.Recording, seed uint64) {
 
 // TestFirstStart cuts the power while a new directory becomes a store.
 func TestFirstStart(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
 	if os.Getenv(recordingVariable) != "" {
 		t.Skip("replaying " + recordingVariable)
 	}
@@ -333,6 +337,7 @@ func TestFirstStart(t *testing.T) {
 // TestSecondCut cuts the power again while a store starts on what a first cut
 // left and writes again.
 func TestSecondCut(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
 	if os.Getenv(recordingVariable) != "" {
 		t.Skip("replaying " + recordingVariable)
 	}
@@ -408,4 +413,14 @@ func survive(t *testing.T, r *powerloss.Recording, seed uint64, n int) {
 	took := time.Since(began)
 	t.Logf("%d states of %d cuts opened in %s (%s each with %d at a time, at most %s): %d failures",
 		o.states, len(states)/4, took.Round(time.Millisecond), (took / time.Duration(max(o.states, 1))).Round(time.Millisecond), verifiers, o.slowest.Round(time.Millisecond), len(o.failures))
+}
+
+// TestManyCuts repeats the tests that take a number of cut points with 1000 of them.
+func TestManyCuts(t *testing.T) {
+	lane.Release(t, 12, lane.Unit)
+	t.Setenv(cutsVariable, cmp.Or(os.Getenv(cutsVariable), "1000"))
+	t.Run("store", TestStore)
+	t.Run("first start", TestFirstStart)
+	t.Run("second cut", TestSecondCut)
+	t.Run("restore", TestRestore)
 }

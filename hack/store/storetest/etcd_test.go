@@ -13,7 +13,7 @@ import (
 
 // TestEtcd proves the suite: what a real etcd does not do, it must not ask.
 func TestEtcd(t *testing.T) {
-	lane.Long(t, "hack/store/storetest")
+	lane.Long(t, 1, lane.Unit)
 	storetest.Run(t, func(t *testing.T) *clientv3.Client { return start(t, t.TempDir(), false) })
 }
 

@@ -19,7 +19,7 @@ import (
 // a 64-bit field that is not aligned panics, and Kubernetes no longer tests that architecture. The analyzer atomicalign
 // would not do: it overlooks every field behind a pointer.
 func TestAlignedAtomics(t *testing.T) {
-	lane.Long(t, ".") // go.mod
+	lane.Long(t, 5, lane.Unit)
 	patterns := []string{"./pkg/build/binaries/testdata/unaligned", "./pkg/store/..."}
 	for _, p := range goPrograms {
 		patterns = append(patterns, p.pkg)

@@ -31,9 +31,6 @@ const Tags = "cairnimage providerless dockerless netgo osusergo urfave_cli_no_do
 // Making debugging information, which the linker would drop, takes a tenth of the compiler's time.
 const GoFlags = "-buildvcs=false -trimpath -gcflags=all=-dwarf=false"
 
-// quickFlags are the go command's for Options.Quick. Of the patterns that match a package, the last one counts.
-var quickFlags = []string{"-gcflags=all=-l -dwarf=false", "-gcflags=std=-dwarf=false"}
-
 // Options say what to build and with what.
 type Options struct {
 	Repo    string        // root of the source tree; empty means the working directory
@@ -42,8 +39,6 @@ type Options struct {
 	Archive *debian.Archive // of Target: libraries to link against, source of dqlite
 	Version string          // released version; empty means the tree's own
 	Change  Change          // in what the programs differ from the tree
-	// Quick compiles all but the standard library without inlining. A first build takes less time, and the programs run more slowly.
-	Quick bool
 	// Folder is where the programs go, below the cache's binaries; empty means
 	// the target's name. The go command leaves alone what it linked there before, so builds
 	// that alternate have one each.

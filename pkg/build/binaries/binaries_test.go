@@ -150,7 +150,7 @@ func TestSourceTime(t *testing.T) {
 // TestRuncTwice builds the program with the most C in it at two places: it is
 // static, the same both times, and of the root file system's C library.
 func TestRuncTwice(t *testing.T) {
-	lane.Long(t, "pkg/build/binaries")
+	lane.Long(t, 2, lane.Unit)
 	for _, tool := range []string{"apt-get", "autoreconf", "x86_64-linux-gnu-gcc", "dpkg-source"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skipf("cannot compile C here: %v", err)

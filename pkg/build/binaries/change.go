@@ -39,9 +39,6 @@ func (o Options) tree(ctx context.Context) (tree, error) {
 	if err := os.MkdirAll(t.out, 0o755); err != nil {
 		return tree{}, err
 	}
-	if o.Quick {
-		t.flags = append(t.flags, quickFlags...)
-	}
 	if err := errors.Join(t.changeFile(o.Change), t.changeKubernetes(o.Change.Kubernetes)); err != nil {
 		return tree{}, err
 	}

@@ -118,11 +118,11 @@ func TestReadRecipeRefuses(t *testing.T) {
 // TestRealRecipe checks all of Debian's kernels against kernel-config, and finds what is misspelt in images/drivers.yaml:
 // a pattern or a name that fits no module of any of them.
 func TestRealRecipe(t *testing.T) {
+	lane.Long(t, 4, lane.Unit)
 	r, err := ReadRecipe("../../../images/drivers.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
-	lane.Long(t, "images", "kernel-config", "pkg/build/drivers", "pkg/build/kernel") // it downloads 500 MB
 	c, err := cache.Open("")
 	if err != nil {
 		t.Fatal(err)

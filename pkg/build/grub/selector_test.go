@@ -479,8 +479,7 @@ func agree(t *testing.T, before files, image, started string) {
 // TestDamagedStates boots every row under BIOS, and a sample under UEFI, and
 // compares real GRUB with the model.
 func TestDamagedStates(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/grub", "pkg/boot/slot")
+	lane.Long(t, 4, lane.VM)
 	image := base(t)
 	for _, firmware := range []vm.Firmware{vm.BIOS, vm.UEFI} {
 		for _, d := range table() {
@@ -511,7 +510,7 @@ func TestDamagedStates(t *testing.T) {
 
 // TestCountdown lets a trial slot fail until the confirmed one comes back.
 func TestCountdown(t *testing.T) {
-	lane.Require(t, "vm")
+	lane.Long(t, 1, lane.VM)
 	image := base(t)
 	if err := put(partition.System, disk.StateFiles[1], []byte(block(trialB)))(image); err != nil {
 		t.Fatal(err)

@@ -62,8 +62,7 @@ func live() error {
 // TestTakeover holds that a kernel which does not hang takes over what the boot selector armed by the recipe that the
 // same kernel gave before: the machine lives on though no program feeds the watchdog.
 func TestTakeover(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/grub", "pkg/linux/watchdog")
+	lane.Long(t, 1, lane.VM)
 	built, err := image.Load(os.Getenv("CAIRN_IMAGES"))
 	if err != nil {
 		t.Fatal(err)

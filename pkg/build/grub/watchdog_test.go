@@ -39,8 +39,7 @@ func describe(image, watchdog string) error {
 
 // TestWatchdog holds that GRUB arms the watchdog that is described, for a slot on trial, and nothing else.
 func TestWatchdog(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/grub", "pkg/linux/watchdog")
+	lane.Long(t, 2, lane.VM)
 	image := base(t)
 	for _, tt := range []struct {
 		name, watchdog string
@@ -90,8 +89,7 @@ func TestWatchdog(t *testing.T) {
 // TestHangingKernel puts a kernel on trial that hangs with interrupts off at its first instruction. Nobody touches the
 // machine until the confirmed slot's kernel runs.
 func TestHangingKernel(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "images", "pkg/build/grub", "pkg/linux/watchdog")
+	lane.Long(t, 2, lane.VM)
 	built, err := image.Load(os.Getenv("CAIRN_IMAGES"))
 	if err != nil {
 		t.Fatal(err)

@@ -43,8 +43,6 @@ type Options struct {
 	Kernel kernel.Kind
 	// With names the driver sets of images/drivers.yaml that the image has besides the base set, or is drivers.All.
 	With []string
-	// Quick builds an image for tests in less time; see binaries.Options.
-	Quick bool
 }
 
 // Change is in what a build differs from what the source tree says, so that the
@@ -108,10 +106,7 @@ func (b *Builder) Archive() *debian.Archive { return b.archive }
 
 func (b *Builder) programs() binaries.Options {
 	o := binaries.Options{
-		Repo: b.o.Repo, Target: b.o.Target, Cache: b.cache, Archive: b.archive, Version: b.o.Version, Change: b.o.Change.Programs, Quick: b.o.Quick,
-	}
-	if b.o.Quick {
-		o.Folder = b.o.Target.Name + "-quick"
+		Repo: b.o.Repo, Target: b.o.Target, Cache: b.cache, Archive: b.archive, Version: b.o.Version, Change: b.o.Change.Programs,
 	}
 	if c := b.o.Change; c != (Change{}) {
 		k := cache.NewKey("change")

@@ -48,7 +48,7 @@ func buildSmall(t *testing.T, a *debian.Archive, program string) *Root {
 
 // TestBuildTwice makes the root file system twice from nothing and compares.
 func TestBuildTwice(t *testing.T) {
-	lane.Long(t, "pkg/build/rootfs")
+	lane.Long(t, 2, lane.Unit)
 	for _, tool := range []string{"apt-get", "dpkg-deb"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skipf("cannot unpack packages here: %v", err)

@@ -229,7 +229,7 @@ func empty(t *testing.T, client *clientv3.Client) {
 
 // TestConformanceThroughFollower is the suite of the single store, unchanged.
 func TestConformanceThroughFollower(t *testing.T) {
-	lane.Long(t, "pkg/store")
+	lane.Long(t, 1, lane.Unit)
 	c := three(t)
 	leader := c.leader()
 	var follower *testNode
@@ -248,7 +248,7 @@ func TestConformanceThroughFollower(t *testing.T) {
 // TestConformanceAcrossLeaders runs each test right after the leader stopped
 // and with another than the last test had.
 func TestConformanceAcrossLeaders(t *testing.T) {
-	lane.Long(t, "pkg/store")
+	lane.Long(t, 1, lane.Unit)
 	c := three(t)
 	storetest.Run(t, func(t *testing.T) *clientv3.Client {
 		leader := c.leader()

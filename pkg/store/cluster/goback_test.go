@@ -145,7 +145,7 @@ func TestDecline(t *testing.T) {
 // TestGoBackPowerCut cuts the power at any point of going back. What is left are the newer data, and no word of a loss, or
 // the snapshot's, and the loss.
 func TestGoBackPowerCut(t *testing.T) {
-	lane.Long(t, "pkg/store")
+	lane.Long(t, 1, lane.Unit)
 	if err := powerloss.Available(); err != nil {
 		t.Skip(err)
 	}

@@ -43,7 +43,7 @@ func number(t *testing.T, name string, otherwise uint64) uint64 {
 // is the former member or the recovered one, each with all keys; the next call
 // or start tidies up, and recovering again succeeds.
 func TestRecoverPowerCut(t *testing.T) {
-	lane.Long(t, "pkg/store")
+	lane.Long(t, 1, lane.Unit)
 	if err := powerloss.Available(); err != nil {
 		t.Skip(err)
 	}

@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/store/storetest"
 )
 
@@ -94,6 +95,7 @@ var exceptions = map[string]string{
 // TestDatabases runs the tests below on each database. It takes as long as its
 // servers do to start, so they share one, with an empty table for each.
 func TestDatabases(t *testing.T) {
+	lane.Long(t, 4, lane.Unit)
 	for _, p := range products {
 		t.Run(p.name, func(t *testing.T) {
 			t.Parallel() // Most of it is waiting for leases and for a stopped server.

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/hack/freeport"
-	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
 )
 
@@ -75,7 +74,6 @@ type database struct {
 // serve starts a fresh server for the test.
 func (p product) serve(t *testing.T) *database {
 	t.Helper()
-	lane.Long(t, "pkg/store/external")
 	if os.Getuid() != 0 {
 		t.Skip("not root: the database server runs as nobody in a tree of its own")
 	}

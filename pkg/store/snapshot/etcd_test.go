@@ -302,7 +302,7 @@ func sizeOf(t *testing.T, dir string) (size int64) {
 
 // TestLarge prints what 10,000 keys, 25 MB, cost.
 func TestLarge(t *testing.T) {
-	lane.Long(t, "pkg/store/snapshot")
+	lane.Long(t, 1, lane.Unit)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	source := sample(0)

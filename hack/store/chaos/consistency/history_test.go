@@ -266,7 +266,7 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestLong checks in a short time what a run of the chaos lane records.
+// TestLong checks in a short time what a full run of chaos records.
 func TestLong(t *testing.T) {
 	s := newScript()
 	for i := range 5000 {

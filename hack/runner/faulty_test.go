@@ -2,12 +2,11 @@ package runner
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
-	"strings"
+	"slices"
 	"testing"
 	"time"
 
@@ -25,14 +24,15 @@ import (
 
 // fault is a release that must not stay, and what the machine must have kept of why.
 type fault struct {
-	name   string
-	edit   func(tree string) error // of its root
-	args   string                  // of its kernel
-	hangs  bool                    // its kernel hangs, with interrupts off, at its first instruction
-	damage string                  // a command that damages it on the machine, after it was verified and armed
-	reason history.Reason
-	text   string // pattern of what is kept beside the reason
-	passed string // pattern of the checks that must have passed all the same
+	name    string
+	edit    func(tree string) error // of its root
+	args    string                  // of its kernel
+	hangs   bool                    // its kernel hangs, with interrupts off, at its first instruction
+	damage  string                  // a command that damages it on the machine, after it was verified and armed
+	crashes []string                // the processes that end again and again
+	reason  history.Reason
+	text    string // pattern of what is kept beside the reason
+	passed  string // pattern of the checks that must have passed all the same
 }
 
 // script replaces a program of the root by one that only ends.
@@ -70,57 +70,70 @@ var bootFaults = []fault{
 	{name: "root is corrupt", damage: rootDamage, reason: history.Phase, text: `(?i)verity|corrupt`},
 	{name: "init exits", edit: script("usr/sbin/init", 1), reason: history.Panic, text: `kill init`},
 	{name: "a phase fails", edit: script("usr/sbin/e2fsck", 8), reason: history.Phase, text: `phase data`},
+}
+
+// silentFaults leave a trial to the watchdog, or to init.
+var silentFaults = []fault{
 	// No program of the release runs: the boot selector's watchdog ends each try, after 2 to 4 minutes.
 	{name: "kernel hangs with interrupts off", hangs: true, reason: history.Hang, text: `no boot of the trial said anything`},
-	{name: "cairnd ends at its start", edit: script("usr/bin/cairnd", 3), reason: history.Cairnd, text: `exit status 3`},
+	{name: "cairnd ends at its start", edit: script("usr/bin/cairnd", 3), crashes: []string{"cairnd"}, reason: history.Cairnd, text: `exit status 3`},
 }
 
 // healthFaults are releases that boot, and with which the shop would stand still.
 var healthFaults = []fault{
-	{name: "kubelet never gets Ready", args: "cairn.cluster.kubelet_args=container-runtime-endpoint=unix:///run/none.sock",
+	{name: "kubelet never gets Ready", args: "cairn.cluster.kubelet_args=container-runtime-endpoint=unix:///run/none.sock", crashes: []string{"node"},
 		reason: history.Health, text: `node: not Ready`, passed: `store|control plane`},
 	{name: "a critical pod crashes again and again", edit: mark("pod"), reason: history.Health, text: `critical pods default app=till`, passed: `node|store|control plane`},
 	{name: "the operator's probe fails", edit: mark("probe"), reason: history.Health, text: `till-open`, passed: `node|store|control plane`},
-	{name: "the store does not come up", edit: script("usr/bin/cairn-store", 1), reason: history.Health, text: `store`},
+	{name: "the store does not come up", edit: script("usr/bin/cairn-store", 1), crashes: []string{"store"}, reason: history.Health, text: `store`},
 }
 
-// TestVMBootFaults upgrades a machine to releases that do not even boot, or whose daemon is dead. The machine is an agent
-// without a server: nothing of Kubernetes decides here.
+// TestVMBootFaults upgrades a machine to releases that do not even boot.
 func TestVMBootFaults(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "init")
-	f := newFaulty(t, "cairn: {"+idleAgent+", upgrade: {source: %s}, health: {settle: 10s, deadline: 90s}}\n")
-	f.testAll(t, bootFaults)
+	lane.Long(t, 16, lane.VM)
+	testBootFaults(t, bootFaults)
 }
 
-// TestVMHealthFaults upgrades a server to releases that boot and do not serve.
-func TestVMHealthFaults(t *testing.T) {
-	lane.Require(t, "vm")
-	lane.Long(t, "pkg/upgrade/health")
-	f := newFaulty(t, `cairn:
-  cluster: {pod_security: privileged} # the pod sees a folder of the machine
-  upgrade: {source: %s}
-  health:
-    settle: 10s
-    deadline: 210s
-    critical_pods: [{namespace: default, selector: app=till}]
-    probes: [{name: till-open, exec: [/bin/sh, -c, "test ! -e `+marks+`/probe"]}]
-`)
-	api, err := Access(within(t, bootLimit), f.VM, f.built, f.o.Dir)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := api.createTill(within(t, bootLimit), f.built.HelloTag); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := api.WaitPod(within(t, bootLimit), "till"); err != nil {
-		t.Fatal(err)
-	}
-	f.testAll(t, healthFaults)
-	// After all of that the shop is open, with what it began with.
-	if _, err := api.WaitPod(within(t, bootLimit), "till"); err != nil {
-		t.Error(err)
-	}
+// TestVMSilentTrials upgrades a machine to releases that boot, or hang, and never judge their trial.
+func TestVMSilentTrials(t *testing.T) {
+	lane.Long(t, 18, lane.VM)
+	testBootFaults(t, silentFaults)
+}
+
+func TestBoardBootFaults(t *testing.T) {
+	lane.Release(t, 45, lane.ARM64, lane.ARMv7)
+	testBootFaults(t, slices.Concat(bootFaults, silentFaults))
+}
+
+// testBootFaults uses an agent without a server: nothing of Kubernetes decides here.
+func testBootFaults(t *testing.T, all []fault) {
+	built := builtImage(t)
+	r := newReleases(t, built)
+	config := fmt.Appendf(nil, "cairn: {%s, upgrade: {source: %s}, health: {settle: 10s, deadline: 90s}}\n", idleAgent, r.url)
+	m := newTestVM(t, built, VMOptions{NoKASLR: true, Config: config})
+	power(t, m)
+	faulty{m, built, r}.testAll(t, all)
+}
+
+// TestNativeHealthFaults upgrades a server to releases that boot and do not serve.
+func TestNativeHealthFaults(t *testing.T) {
+	lane.Long(t, 10, lane.Native)
+	built := builtImage(t)
+	r := newBridgeReleases(t, built)
+	spec := first("shop-1", "10.88.0.11")
+	// The pod sees a folder of the machine.
+	spec.upgrades(t, built, fmt.Sprintf(`cluster: {pod_security: privileged}, upgrade: {source: %q}, health: {settle: 10s, deadline: 90s,
+  critical_pods: [{namespace: default, selector: app=till}], probes: [{name: till-open, exec: [/bin/sh, -c, "test ! -e %s/probe"]}]}`, r.url, marks))
+	f := newFleet(t, spec)
+	f.startAll()
+	f.keepOn()
+	ctx := within(t, 4*time.Minute)
+	api := f.access(ctx, t, spec.name)
+	must(t, api.createTill(ctx, built.HelloTag))
+	_, err := api.WaitPod(ctx, "till")
+	must(t, err)
+	faulty{f.at(spec.name), built, r}.testAll(t, healthFaults)
+	doesInPod(t, f.at(spec.name), "till", "test ! -e /release/pod") // the shop is open, with what it began with
 }
 
 // createTill creates a pod that crashes where a release has the mark.
@@ -140,31 +153,19 @@ func (c *Cluster) createTill(ctx context.Context, image string) error {
 
 // faulty is a machine that is offered one bad release after the other.
 type faulty struct {
-	*upgrader
+	m        host
 	built    *image.Output
 	releases *releases
-	count    int
 }
 
-func newFaulty(t *testing.T, config string) *faulty {
-	t.Helper()
-	f := &faulty{built: builtImage(t), releases: newReleases(t)}
-	f.releases.add(t, f.built)
-	m := newTestVM(t, f.built, VMOptions{NoKASLR: true, Config: fmt.Appendf(nil, config, f.releases.url)})
-	power(t, m)
-	f.upgrader = &upgrader{VM: m}
-	return f
-}
-
-func (f *faulty) testAll(t *testing.T, all []fault) {
-	for _, one := range all {
-		t.Run(one.name, func(t *testing.T) { f.test(t, one) }) // each waits until the machine is itself again
+func (f faulty) testAll(t *testing.T, all []fault) {
+	for i, one := range all {
+		t.Run(one.name, func(t *testing.T) { f.test(t, fmt.Sprintf("0.2.%d", i+1), one) }) // each waits until the machine is itself again
 	}
 }
 
-func (f *faulty) test(t *testing.T, one fault) {
-	f.count++
-	version := fmt.Sprintf("0.2.%d", f.count)
+func (f faulty) test(t *testing.T, version string, one fault) {
+	mayRestart(t, f.m.Name(), one.crashes...)
 	v := variant.Variant{Version: version, Edit: one.edit, Cmdline: one.args}
 	if one.hangs {
 		if f.built.Target != target.AMD64 {
@@ -184,50 +185,30 @@ func (f *faulty) test(t *testing.T, one fault) {
 	}
 	st := f.try(t, version, one.damage)
 	last := st.Last
-	if last.Verdict != history.RolledBack || last.Reason != one.reason || !regexp.MustCompile(one.text).MatchString(last.Text) {
+	if last.Reason != one.reason || !regexp.MustCompile(one.text).MatchString(last.Text) {
 		t.Errorf("kept: %s, %s, %q; want a rollback for %s that tells of %q", last.Verdict, last.Reason, last.Text, one.reason, one.text)
 	}
-	if len(st.Held) == 0 || st.Held[0].Version != version || st.Held[0].Reason != one.reason {
-		t.Errorf("in quarantine: %+v; want %s first", st.Held, version)
-	}
-	f.showsRollback(t, version, one.reason)
+	wantHeld(t, st, version, one.reason)
+	showsRollback(t, f.m, version, one.reason)
 	if one.passed != "" {
 		checkEvidence(t, last.Evidence, regexp.MustCompile(one.passed))
 	}
 }
 
-// showsRollback waits until cairnctl status names the version and the reason. An emulated machine that still boots may not answer in time.
-func (f *faulty) showsRollback(t *testing.T, version string, reason history.Reason) {
-	t.Helper()
-	want := regexp.MustCompile(`(?m)^Rollback +version ` + regexp.QuoteMeta(version+" was rolled back: "+reason.String()))
-	must(t, pollSlowly(within(t, trialLimit), "the status shows the rollback", func(ctx context.Context) error {
-		out, err := f.Run(ctx, "cairnctl status") // it also fails while the machine is not healthy
-		return unless(want.MatchString(out), "it lacks %s: %v\n%s", want, err, out)
-	}))
-}
-
 // try upgrades to a version, runs the command damage before the restart if there is one, and returns the status after the rollback.
-func (f *faulty) try(t *testing.T, version, damage string) upgradeStatus {
+func (f faulty) try(t *testing.T, version, damage string) upgradeStatus {
 	t.Helper()
-	f.await(t, trialLimit, "the machine can be upgraded", func(st upgradeStatus) error {
-		return unless(st.Slot == slot.A && st.Doing == "" && st.Problem == "", "it is busy: %q, %q", st.Doing, st.Problem)
-	})
+	awaitIdle(t, f.m)
 	begin := time.Now()
 	command := "cairnctl upgrade --to " + version
 	if damage != "" {
 		command += " --no-reboot && " + damage + " && cairnctl reboot"
 	}
-	if out, err := f.Run(within(t, trialLimit), command); err != nil {
-		t.Fatalf("%s: %v\n%s", command, err, out)
-	}
+	does(t, f.m, command)
 	armed := time.Now()
-	st := f.await(t, 2*trialLimit, "the machine went back", func(st upgradeStatus) error {
-		back := st.Slot == slot.A && st.Confirmed == slot.A && st.Trial == "" && st.Last != nil && st.Last.To.Version == version
-		return unless(back && st.Last.Verdict != "", "slot %s, trial %q, last %+v", st.Slot, st.Trial, st.Last)
-	})
-	last := st.Last
+	st := awaitRollback(t, f.m, version, slot.A)
 	t.Logf("written and armed in %.0f s, back on the old version after %.0f s and %d boots: %s: %s",
-		armed.Sub(begin).Seconds(), time.Since(armed).Seconds(), last.Boots, last.Reason, last.Text)
+		armed.Sub(begin).Seconds(), time.Since(armed).Seconds(), st.Last.Boots, st.Last.Reason, st.Last.Text)
 	return st
 }
 
@@ -246,34 +227,4 @@ func checkEvidence(t *testing.T, all []history.Evidence, passed *regexp.Regexp) 
 	if count == 0 {
 		t.Errorf("evidence %+v; want checks like %s in it", all, passed)
 	}
-}
-
-// await asks the machine, which may be restarting, until cond says nil.
-func (u *upgrader) await(t *testing.T, limit time.Duration, what string, cond func(upgradeStatus) error) upgradeStatus {
-	t.Helper()
-	var last upgradeStatus
-	ctx, cancel := whileOn(within(t, limit), u.VM)
-	defer cancel()
-	err := pollSlowly(ctx, what, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		st, err := u.ask(ctx)
-		if err != nil {
-			return err
-		}
-		last = st
-		return cond(st)
-	})
-	if err != nil {
-		t.Fatal(errors.Join(err, context.Cause(ctx)))
-	}
-	return last
-}
-
-// unless makes an error of what was seen when ok is false.
-func unless(ok bool, format string, args ...any) error {
-	if ok {
-		return nil
-	}
-	return errors.New(strings.TrimSpace(fmt.Sprintf(format, args...)))
 }
