@@ -81,6 +81,7 @@ var advice = map[string]string{
 	"root":       "The system partition cannot be read. " + newDisk,
 	"switch":     "The system partition cannot be used. " + newDisk,
 	"unlock":     "Type the recovery key when the machine asks for it after the restart. Without a key only a backup helps: writing the image to this disk erases the machine's data.",
+	"format":     "Start from a USB drive with the release that wrote the data, or a newer one, and run `cairnctl install`, which keeps the data.",
 	"encryption": "Check the cable and the Tang server, if the seed names one. Nothing is lost: the machine tries again.",
 	"data":       "The data partition CAIRN_DATA cannot be used. Connect the disk to another machine and check it with e2fsck, or replace the disk. Nothing was formatted.",
 	"config":     "Fix the configuration: on the card's first partition (CAIRN_SYS) in seed/config.yaml, or with ssh from another boot in /var/lib/cairn/config.yaml.",

@@ -71,7 +71,13 @@ func (h handler) PowerOff() error {
 	return nil
 }
 
-func (h handler) Confirm() error { return h.m.slot.confirm() }
+func (h handler) Confirm() error {
+	if err := h.m.slot.confirm(); err != nil {
+		return err
+	}
+	h.m.finishMigration()
+	return nil
+}
 
 func (h handler) Announce(text, mark string) {
 	h.m.log.Print(text)

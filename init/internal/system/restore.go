@@ -25,6 +25,9 @@ func (m *machine) restoreFiles(context.Context) error {
 	}
 	if plan.Ready && len(plan.Paths) > 0 {
 		m.log.Printf("RESTORE: this machine takes the files of a backup; its former ones go to %s", plan.Replaced())
+		if err := m.migration.data.Reopen(); err != nil { // an earlier release may have made the backup
+			return err
+		}
 	}
 	return plan.PlaceFiles("/")
 }

@@ -63,11 +63,13 @@ func (m *machine) shutdown(ctx context.Context, action power.Action) {
 
 func (m *machine) shutdownPhases(action power.Action) []sequence.Phase {
 	hardware := func() bool { return !m.opt.Container }
+	onTrial := func() bool { return m.slot.current() != nil }
 	return []sequence.Phase{
 		{Name: "stop services", Policy: sequence.Report, Timeout: 90 * time.Second, Run: func(context.Context) error {
 			m.services.stop()
 			return nil
 		}},
+		{Name: "hand data back", Policy: sequence.Report, Timeout: 10 * time.Second, Run: m.migration.handBack, RunWhen: onTrial},
 		{Name: "stop pods", Policy: sequence.Report, Timeout: podGrace + 30*time.Second, Run: func(ctx context.Context) error {
 			return processes{proc: "/proc", self: os.Getpid(), kill: unix.Kill, logf: m.log.Printf, grace: podGrace}.stop(ctx)
 		}},

@@ -56,6 +56,7 @@ type machine struct {
 	wifi       wifi
 	slot       runningSlot
 	services   runningServices
+	migration  migration
 	release    release.Info
 	seedErr    error // why CAIRN_SYS could not be read
 	config     *config.Config
@@ -78,6 +79,7 @@ func newMachine(opt Options, r *reaper.Reaper, abort context.CancelCauseFunc) *m
 	m.data.commands, m.data.errors.log, m.wifi.commands = &m.commands, opt.Log, &m.commands
 	m.clock = clock{log: opt.Log, ofHost: opt.Container}
 	m.devices = devices{log: opt.Log, powerOff: func() { m.request(power.PowerOff) }}
+	m.migration.data.Root = "/"
 	m.slot.log, m.slot.since, m.slot.processes = opt.Log, opt.Since, m.services.status
 	m.slot.restart = func(cause error) { m.abort(cause); m.request(power.Reboot) }
 	if name, ok := opt.Line.Get("cairn.slot"); ok {

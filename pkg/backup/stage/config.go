@@ -9,6 +9,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate"
 )
 
 // Config returns the config file that a new machine gets from a backup. It is the first of the machine's sources, so whatever
@@ -17,7 +18,7 @@ func Config(b *backup.Reader, own []config.Source) ([]byte, error) {
 	own = slices.DeleteFunc(slices.Clone(own), func(s config.Source) bool {
 		return filepath.Base(s.Name) == filepath.Base(sources.Restored) // of an earlier restore
 	})
-	old, err := config.Parse("the backup's config.yaml", b.Config)
+	old, err := config.Parse("the backup's config.yaml", migrate.Config(b.Config))
 	if errors.Is(err, config.ErrNoConfig) {
 		old, err = new(config.Config), nil
 	}

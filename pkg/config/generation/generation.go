@@ -134,14 +134,45 @@ func (s Store) Keep(sources []config.Source, now time.Time) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	data, err := s.encode(sources, now)
-	if err != nil {
-		return 0, fmt.Errorf("keep generation %d: %w", number, err)
-	}
-	if err := atomicfile.Write(filepath.Join(s.Dir, fileName(number)), data, 0o600); err != nil {
-		return 0, fmt.Errorf("keep generation %d: %w", number, err)
+	if err := s.write(number, sources, now); err != nil {
+		return 0, err
 	}
 	return number, s.prune(old, number)
+}
+
+// Rewrite converts the config files of all generations. Those that change get the running release's schema.
+func (s Store) Rewrite(convert func(text []byte) []byte) error {
+	all, _ := s.List() // prune removes what List cannot read
+	for _, g := range all {
+		if !g.Convert(convert) {
+			continue
+		}
+		s.Release = g.Release
+		if err := s.write(g.Number, g.Sources, g.Kept); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Convert replaces the text of each config file, in memory. It reports whether one has changed.
+func (g *Generation) Convert(convert func(text []byte) []byte) (changed bool) {
+	for i, old := range g.Sources {
+		g.Sources[i].Data = convert(old.Data)
+		changed = changed || !equal(old, g.Sources[i])
+	}
+	return changed
+}
+
+func (s Store) write(number int, sources []config.Source, now time.Time) error {
+	data, err := s.encode(sources, now)
+	if err == nil {
+		err = atomicfile.Write(filepath.Join(s.Dir, fileName(number)), data, 0o600)
+	}
+	if err != nil {
+		return fmt.Errorf("keep generation %d: %w", number, err)
+	}
+	return nil
 }
 
 func equal(a, b config.Source) bool {

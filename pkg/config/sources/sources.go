@@ -2,6 +2,7 @@
 package sources
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Places of the config files on a machine.
@@ -26,6 +28,8 @@ const (
 	Trial = "/run/cairn/config-on-trial.yaml"
 	// Effective is the merged config file, which init writes for the other processes.
 	Effective = "/run/cairn/config.yaml"
+	// substitutes has the texts of Substitute, named by the SHA-256 of the text that each stands for. It is in memory.
+	substitutes = "/run/cairn/config-converted"
 	// SeedCopy takes the place of System on an encrypted machine. Its first boot has moved the seed there.
 	SeedCopy = "/var/lib/cairn/encryption/system"
 	// Unlocked exists if init has opened the data partition through dm-crypt. It says by what: see status.ByTPM.
@@ -61,6 +65,38 @@ var besideSeed = []string{"readme.txt", "backup.age", "backup.key"}
 // Find returns the config files below root and the kernel command line. Later ones win. The warnings name files that look like
 // config files and are not read. Beside an error it returns the config files that it could read.
 func Find(root string, line cmdline.Line) (all []config.Source, warnings []string, err error) {
+	all, warnings, err = find(root, line)
+	if s, err := config.ReadSource(filepath.Join(root, Trial)); err == nil {
+		all = WithOwners(all, root, s)
+	}
+	for i, s := range all {
+		if text, err := os.ReadFile(substituteOf(root, s.Data)); err == nil {
+			all[i].Data = text
+		}
+	}
+	return all, warnings, err
+}
+
+// Stored returns the config files below root that can be read, as they are on the disk.
+func Stored(root string) []config.Source {
+	all, _, _ := find(root, cmdline.Line{})
+	return slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == config.CommandLineName })
+}
+
+// Substitute makes Find return text for a config file whose content is stored, until the next boot. A release on trial reads the
+// files of the release before that way, which must find them unchanged after a rollback.
+func Substitute(root string, stored, text []byte) error {
+	if err := os.MkdirAll(filepath.Join(root, substitutes), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Write(substituteOf(root, stored), text, 0o600)
+}
+
+func substituteOf(root string, stored []byte) string {
+	return filepath.Join(root, substitutes, fmt.Sprintf("%x", sha256.Sum256(stored)))
+}
+
+func find(root string, line cmdline.Line) (all []config.Source, warnings []string, err error) {
 	add := func(path string) {
 		s, bad := config.ReadSource(path)
 		if bad == nil {
@@ -102,9 +138,6 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 		} else {
 			warnings = append(warnings, path+" is not read: its name must end in .yaml")
 		}
-	}
-	if s, err := config.ReadSource(filepath.Join(root, Trial)); err == nil {
-		all = WithOwners(all, root, s)
 	}
 	for _, path := range files(filepath.Join(root, filepath.Dir(Owner))) {
 		if name := filepath.Base(path); name != filepath.Base(Owner) && strings.HasPrefix(name, "config.y") {
