@@ -26,7 +26,8 @@ var rooms = []string{
 // them needs some 20 MB more memory.
 var (
 	kubernetes      = []string{"k8s.io/", "github.com/k3s-io/kine", "github.com/canonical/go-dqlite", "github.com/containerd/containerd"}
-	knowsKubernetes = []string{"pkg/store", "pkg/cluster", "pkg/kube", "pkg/upgrade/rollout", "pkg/cmd/cairn-kube", "pkg/cmd/cairn-tools", "pkg/cmd/cairn-store", "hack"}
+	knowsKubernetes = []string{"pkg/store", "pkg/cluster", "pkg/kube", "pkg/upgrade/rollout", "pkg/upgrade/migrate/objects",
+		"pkg/cmd/cairn-kube", "pkg/cmd/cairn-tools", "pkg/cmd/cairn-store", "hack"}
 )
 
 type source struct {

@@ -96,7 +96,7 @@ func (f FoundOptions) keepConfigToken(ctx context.Context, client kubernetes.Int
 		var same *tokenRecord // what the cluster has, if that has this secret
 		if s != nil {
 			if have := readToken(s); sameText(keys.chosen(have), t.Secret) {
-				same, want.Data[keyEncrypted] = &have, have.encrypted
+				same, want.Data = &have, maps.Clone(s.Data) // with the keys that only servers of another release read
 			}
 		}
 		instead, err := insteadOf(ctx, client, keys, t, id, same)
@@ -104,11 +104,13 @@ func (f FoundOptions) keepConfigToken(ctx context.Context, client kubernetes.Int
 			return nil, err
 		}
 		if instead == "" {
+			delete(want.Data, keyInstead)
 			want.Data[keyRole] = []byte(role)
 			want.Data[keyDescription] = []byte(key + " of the first server's configuration")
 		} else {
 			f.Log.Warn(key+" of this server's configuration is another token of the cluster: machines join with it as that token allows",
 				"token", instead)
+			delete(want.Data, keyRole)
 			want.Data[keyInstead] = []byte(instead)
 			want.Data[keyDescription] = []byte(key + " of the first server's configuration is the token " + instead)
 		}

@@ -21,7 +21,7 @@ import (
 // Keys of a token's Secret. None has a value by which a reader could join.
 const (
 	keySeed        = "seed"      // of a token that the cluster made; see keyring
-	keyEncrypted   = "encrypted" // the secret of a token in the configuration
+	keyEncrypted   = "encrypted" // the secret of any other token, such as one in the configuration
 	keyNode        = "node"      // see TokenInfo.Node
 	keyRole        = "role"
 	keyDescription = "description"

@@ -103,6 +103,9 @@ func (p *plane) createObjects(ctx context.Context) error {
 	if _, err := client.CoreV1().Namespaces().Create(ctx, system, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create namespace %s: %w", leaseNamespace, err)
 	}
+	if err := p.migration.Convert(ctx); err != nil {
+		return err
+	}
 	for _, role := range relay.Roles() {
 		_, err := client.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
 		if err != nil && !apierrors.IsAlreadyExists(err) {

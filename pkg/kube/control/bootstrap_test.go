@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,12 +15,18 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate/objects"
 )
 
 // TestBootstrapOutlastsABusyServer fails two requests in the middle of the bootstrap.
 func TestBootstrapOutlastsABusyServer(t *testing.T) {
 	forbidden := func(why string) error {
 		return apierrors.NewForbidden(rbacv1.Resource("clusterrolebindings"), "x", errors.New(why))
+	}
+	key := filepath.Join(t.TempDir(), "encryption.yaml")
+	if err := os.WriteFile(key, []byte("a key"), 0o600); err != nil {
+		t.Fatal(err)
 	}
 	for problem, passes := range map[error]bool{
 		forbidden("not yet ready to handle request"):             true,
@@ -35,6 +42,7 @@ func TestBootstrapOutlastsABusyServer(t *testing.T) {
 			})
 			var said []string
 			p := &plane{client: client, log: slog.New(slog.DiscardHandler), warnings: newWarnings(func(text string) { said = append(said, text) })}
+			p.migration = objects.Cluster{Client: client, EncryptionFile: key}
 			err := p.bootstrap(t.Context())
 			if !passes {
 				if !errors.Is(err, problem) {

@@ -43,6 +43,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/relay"
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate/objects"
 )
 
 const (
@@ -120,6 +121,7 @@ type plane struct {
 	relay          *relay.Relay
 	nodes          *nodeBook
 	machines       *machines.Registry
+	migration      objects.Cluster
 
 	ends    chan ended
 	server  []*running // in the order of their start
@@ -175,15 +177,20 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	if p.operatorClient, err = o.operatorClient(p.config); err != nil {
 		return nil, err
 	}
-	objects, err := dynamic.NewForConfig(p.config)
+	dynamicClient, err := dynamic.NewForConfig(p.config)
 	if err != nil {
 		return nil, err
 	}
 	p.machines = machines.New(machines.Options{
-		Client: p.client, Dynamic: objects, ConfigFile: sources.Effective, Keys: o.tokenKeys(), PodNetworks: o.Settings.PodCIDRs, Log: log,
+		Client: p.client, Dynamic: dynamicClient, ConfigFile: sources.Effective, Keys: o.tokenKeys(), PodNetworks: o.Settings.PodCIDRs, Log: log,
 	})
+	p.migration = objects.Cluster{Client: p.client, Dynamic: dynamicClient, EncryptionFile: o.encryption(), OnTrial: o.Trial.on}
+	if o.Founding != nil {
+		p.migration.ConfigTokens = []string{o.Founding.Token, o.Founding.AgentToken}
+	}
 	work := &controllers{p.components, o.Controllers, p.rotationLeader, p.client, log}
 	work.own = append(slices.Clip(work.own), Controller{Name: "kubelet CA", Run: o.publishKubeletCA})
+	work.own = append(work.own, Controller{Name: "migration", Run: func(ctx context.Context, _ kubernetes.Interface) error { return p.migration.Run(ctx) }})
 	if o.checksPolicies() {
 		work.own = append(work.own, Controller{Name: "policy types", Run: checkPolicies})
 	}

@@ -18,6 +18,9 @@ import (
 	"k8s.io/client-go/util/workqueue"
 
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate"
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate/objects"
 )
 
 const (
@@ -27,6 +30,8 @@ const (
 	declareLate = time.Minute
 	// declareLimit bounds one request.
 	declareLimit = 10 * time.Second
+	// formatInterval is how often a node on trial looks whether its migration is finished.
+	formatInterval = 5 * time.Second
 )
 
 // declare writes the labels and taints of the configuration into an annotation of the own Node. The control plane applies them.
@@ -35,7 +40,19 @@ func (n *node) declare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d := declarer{client: n.client, name: n.Name, text: text, log: n.log}
+	d := declarer{client: n.client, name: n.Name, key: declared.Annotation, text: text, log: n.log}
+	return d.run(ctx)
+}
+
+// declareFormat tells the cluster once the machine's data have this release's format. The release is confirmed by then.
+func (n *node) declareFormat(ctx context.Context) error {
+	if retry.Poll(ctx, formatInterval, func(context.Context) bool {
+		format, err := migrate.Machine{Root: "/"}.Format()
+		return err == nil && format == migrate.Current
+	}) != nil {
+		return nil // asked to stop
+	}
+	d := declarer{client: n.client, name: n.Name, key: objects.Annotation, text: migrate.Current.String(), log: n.log}
 	return d.run(ctx)
 }
 
@@ -55,9 +72,10 @@ func (n *node) statusAddresses() (all []corev1.NodeAddress) {
 
 // declarer keeps one annotation of one Node. It needs only a kubelet's rights.
 type declarer struct {
-	client     kubernetes.Interface
-	name, text string
-	log        *slog.Logger
+	client    kubernetes.Interface
+	name      string // of the Node
+	key, text string
+	log       *slog.Logger
 }
 
 // run writes the annotation when the Node appears and whenever the annotation differs, until ctx ends.
@@ -70,7 +88,7 @@ func (d declarer) run(ctx context.Context) error {
 	seen := func(o any) {
 		switch node, ok := o.(*corev1.Node); {
 		case !ok || node.Name != d.name:
-		case node.Annotations[declared.Annotation] == d.text:
+		case node.Annotations[d.key] == d.text:
 			queue.Forget(d.name)
 		default:
 			queue.AddRateLimited(d.name)
@@ -90,7 +108,7 @@ func (d declarer) run(ctx context.Context) error {
 		}
 		err := d.write(ctx, informer.GetStore())
 		if err != nil && ctx.Err() == nil {
-			d.log.Warn("labels and taints not declared", "node", name, "error", err)
+			d.log.Warn("annotation not written", "annotation", d.key, "node", name, "error", err)
 			queue.AddRateLimited(name)
 		}
 		queue.Done(name)
@@ -100,10 +118,10 @@ func (d declarer) run(ctx context.Context) error {
 // write writes the annotation if the cached Node still needs it.
 func (d declarer) write(ctx context.Context, known cache.Store) error {
 	o, _, err := known.GetByKey(d.name)
-	if node, ok := o.(*corev1.Node); err != nil || !ok || node.Annotations[declared.Annotation] == d.text {
+	if node, ok := o.(*corev1.Node); err != nil || !ok || node.Annotations[d.key] == d.text {
 		return err
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]string{declared.Annotation: d.text}}})
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": map[string]string{d.key: d.text}}})
 	if err != nil {
 		return err
 	}
@@ -114,7 +132,7 @@ func (d declarer) write(ctx context.Context, known cache.Store) error {
 		return nil // It is written when the Node appears.
 	}
 	if err == nil {
-		d.log.Info("labels and taints declared", "declaration", d.text)
+		d.log.Info("annotation written", "annotation", d.key, "text", d.text)
 	}
 	return err
 }

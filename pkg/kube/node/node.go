@@ -161,6 +161,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"pod network":  n.afterServer(func(ctx context.Context) error { return podnet.Run(ctx, n.podNetwork()) }),
 		"services":     n.afterServer(n.runServiceNetwork),
 		"declarations": n.afterServer(n.declare),
+		"format":       n.afterServer(n.declareFormat),
 		"addons":       n.afterServer(n.runAddons),
 		"address":      n.keepAddress,
 		"tokens":       n.keepTokens,
