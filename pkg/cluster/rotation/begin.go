@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/versioned"
 )
 
 // ErrRefused says that no replacement can begin now. The error's text says why and what to do.
@@ -172,7 +173,7 @@ func get(ctx context.Context, client kubernetes.Interface) (*State, error) {
 		return nil, fmt.Errorf("read secret %s: %w", join.RotationName, err)
 	}
 	state, err := parse(s)
-	if err != nil && !errors.Is(err, errLater) {
+	if err != nil && !errors.Is(err, versioned.ErrLater) {
 		err = fmt.Errorf("%w; if it is damaged, \"kubectl -n %s delete secret %s\" ends the replacement; after the stage %s do that only "+
 			"if all servers sign with the same CA, see \"cairnctl certificate list\" on each", err, join.Namespace, join.RotationName, trust)
 	}

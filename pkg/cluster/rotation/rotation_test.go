@@ -195,9 +195,10 @@ func TestRead(t *testing.T) {
 		{name: "id", spoil: func(s *State) { s.ID = strings.Repeat("0", 64) }, want: "its id is"},
 		{name: "no certificate", spoil: func(s *State) { s.Successors[0].Certificate = nil }, want: "has no certificate"},
 		{name: "type", edit: func(s *corev1.Secret) { s.Type = "Opaque" }, want: "it has type Opaque"},
-		{name: "empty", edit: func(s *corev1.Secret) { s.Data = nil }, want: "EOF"},
-		{name: "rest", edit: func(s *corev1.Secret) { s.Data[stateKey] = append(s.Data[stateKey], '1') }, want: "text after its end"},
-		{name: "field", edit: func(s *corev1.Secret) { s.Data[stateKey] = []byte(`{"else":1}`) }, want: `upgrade this server (json: unknown field "else")`},
+		{name: "empty", edit: func(s *corev1.Secret) { s.Data = nil }, want: "unexpected end"},
+		{name: "rest", edit: func(s *corev1.Secret) { s.Data[stateKey] = append(s.Data[stateKey], '1') }, want: "after top-level value"},
+		{name: "unknown field", edit: func(s *corev1.Secret) { s.Data[stateKey] = append([]byte(`{"else":1,`), s.Data[stateKey][1:]...) }},
+		{name: "later format", edit: func(s *corev1.Secret) { s.Data[stateKey] = []byte(`{"format":2}`) }, want: "a later release of Cairn wrote it"},
 		{name: "large", edit: func(s *corev1.Secret) { s.Data[stateKey] = make([]byte, maxState+1) }, want: "at most"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -1,13 +1,11 @@
 package rotation
 
 import (
-	"bytes"
 	"crypto/x509"
 	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"time"
 
@@ -18,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/cluster/serverkey"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
+	"github.com/cairn-os/cairn/pkg/cluster/versioned"
 )
 
 const (
@@ -25,6 +24,9 @@ const (
 	secretType corev1.SecretType = "cairn-os.io/rotation"
 
 	stateKey = "state.json"
+	// format is the newest that this release takes part in; see package versioned. A server drops the fields that it does not know
+	// when it writes the next stage, so a field that must survive needs a higher format.
+	format = 1
 	// maxState is the size limit in bytes. The successors take some 15 kB.
 	maxState = 128 << 10
 )
@@ -88,9 +90,6 @@ func (s *State) decrypt(encryptionFile string) ([]pki.Successor, error) {
 	return all, nil
 }
 
-// errLater says that this release must not take part, because it does not know all fields.
-var errLater = errors.New("a later release of Cairn wrote it: upgrade this server")
-
 // parse reads the Secret and checks it, because anybody with access to Secrets may have changed it. It returns nil for nil.
 // pkg/cluster/pki checks the certificates and keys before it writes anything.
 func parse(s *corev1.Secret) (*State, error) {
@@ -112,17 +111,9 @@ func read(s *corev1.Secret) (*State, error) {
 	if len(data) > maxState {
 		return nil, fmt.Errorf("%s has %d bytes, and %d at most", stateKey, len(data), maxState)
 	}
-	d := json.NewDecoder(bytes.NewReader(data))
-	d.DisallowUnknownFields()
 	var state State
-	if err := d.Decode(&state); err != nil {
-		if json.Unmarshal(data, new(State)) == nil { // but for unknown fields
-			err = fmt.Errorf("%w (%w)", errLater, err)
-		}
+	if err := versioned.Unmarshal(data, format, &state); err != nil {
 		return nil, fmt.Errorf("%s: %w", stateKey, err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return nil, fmt.Errorf("%s: there is text after its end", stateKey)
 	}
 	if err := state.validate(); err != nil {
 		return nil, fmt.Errorf("%s: %w", stateKey, err)

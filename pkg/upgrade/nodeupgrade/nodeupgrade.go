@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/cluster/versioned"
 )
 
 // The annotations of a Node.
@@ -88,6 +89,9 @@ type State struct {
 // maxText is the longest annotation that is read, in bytes.
 const maxText = 16 << 10
 
+// format is the newest format of both annotations that this release reads; see package versioned.
+const format = 1
+
 // Encode returns the annotation's text.
 func (w Wanted) Encode() (string, error) { return encode(w) }
 
@@ -137,5 +141,5 @@ func decode(text string, v any) error {
 	if len(text) > maxText {
 		return errors.New("it is too long")
 	}
-	return json.Unmarshal([]byte(text), v)
+	return versioned.Unmarshal([]byte(text), format, v)
 }

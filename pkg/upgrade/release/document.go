@@ -8,6 +8,8 @@ import (
 	"io"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/cairn-os/cairn/pkg/cluster/versioned"
 )
 
 // The documents of a release, Manifest and Channel, are read by machines that
@@ -22,6 +24,9 @@ import (
 
 // maxDepth bounds the nesting that decode follows.
 const maxDepth = 16
+
+// format is the newest format of both documents that this release reads; see package versioned.
+const format = 1
 
 // decode reads the document data, of at most limit bytes, into v.
 func decode(data []byte, limit int, v any) error {
@@ -45,7 +50,7 @@ func decode(data []byte, limit int, v any) error {
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return errors.New("more data behind the JSON object")
 	}
-	return json.Unmarshal(data, v)
+	return versioned.Unmarshal(data, format, v)
 }
 
 func notJSON(err error) error {

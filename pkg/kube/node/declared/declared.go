@@ -10,18 +10,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/cairn-os/cairn/pkg/cluster/versioned"
 )
 
 const (
 	// Annotation is the name of the annotation.
 	Annotation = "cairn-os.io/declared"
+	// format is the newest that Parse reads; see package versioned.
+	format = 1
 	// maxText bounds a declaration in bytes. All annotations of an object together may have 256 KiB.
 	maxText = 64 << 10
 
@@ -72,19 +74,15 @@ func (d Declaration) Text() (string, error) {
 	return string(text), nil
 }
 
-// Parse reads an annotation's value. The machine that wrote it is not trusted. The error names all mistakes.
+// Parse reads an annotation's value. The machine that wrote it is not trusted, and may run another release, so Parse ignores
+// unknown fields. The error names all mistakes.
 func Parse(text string) (Declaration, error) {
 	if len(text) > maxText {
 		return Declaration{}, fmt.Errorf("declaration of %d bytes; at most %d are taken", len(text), maxText)
 	}
 	var w wire
-	d := json.NewDecoder(strings.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&w); err != nil {
+	if err := versioned.Unmarshal([]byte(text), format, &w); err != nil {
 		return Declaration{}, fmt.Errorf("read declaration: %w", err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return Declaration{}, errors.New("read declaration: text after its end")
 	}
 	out := Declaration{Labels: w.Labels, Addresses: w.Addresses, Inherited: w.Inherited}
 	for _, t := range w.Taints {

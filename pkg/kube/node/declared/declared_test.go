@@ -42,10 +42,10 @@ func TestText(t *testing.T) {
 
 func TestParseRefuses(t *testing.T) {
 	for _, tt := range []struct{ text, want string }{
-		{``, "read declaration: EOF"},
+		{``, "read declaration: unexpected end"},
 		{`[]`, "cannot unmarshal array"},
-		{`{"labels":{},"taints":[]} {}`, "text after its end"},
-		{`{"label":{}}`, `unknown field "label"`},
+		{`{"labels":{},"taints":[]} {}`, "after top-level value"},
+		{`{"format":2,"labels":[]}`, "a later release of Cairn wrote it"},
 		{`{"labels":{"a b":"x"}}`, `label "a b": name part must consist of`},
 		{`{"labels":{"a":"x y"}}`, `label "a": value "x y": a valid label must be`},
 		{`{"taints":[{"key":"till","effect":"Never"}]}`, `taint "till:Never": the effect must be NoSchedule`},
