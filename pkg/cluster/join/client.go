@@ -188,15 +188,18 @@ func (r remote) exchange(ctx context.Context, ca *x509.Certificate, s sealer, pl
 		return nil, err
 	}
 	var back reply
-	err = r.post(ctx, []*x509.Certificate{ca}, JoinPath, envelope{V: protocolVersion, Token: s.id, Salt: s.salt, Sealed: sealed}, &back)
+	err = r.post(ctx, []*x509.Certificate{ca}, JoinPath, envelope{versions: spoken(), Token: s.id, Salt: s.salt, Sealed: sealed}, &back)
 	if refusalCode(err) == CodeToken && s.id == "" {
 		return nil, refuse(CodeToken, "%v; or somebody is in between, who shows the CA %s", err, token.Pin(ca.Raw))
 	}
 	if err != nil {
 		return nil, err
 	}
+	if err := checkAnswered(back.V); err != nil {
+		return nil, err
+	}
 	opened, err := s.answering(back.Salt).open(back.Sealed)
-	if back.V != protocolVersion || err != nil {
+	if err != nil {
 		return nil, refuse(CodeCA, "the server at %s does not know the token's secret: it is another cluster's, or somebody is in between", r.address)
 	}
 	a := answer{from: r.address}

@@ -21,7 +21,7 @@ func FuzzEnvelope(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	good, err := json.Marshal(envelope{V: 1, Salt: base.salt, Sealed: []byte("x")})
+	good, err := json.Marshal(envelope{versions: spoken(), Salt: base.salt, Sealed: []byte("x")})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func TestRenewalSignature(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		data, err := json.Marshal(signedRequest{V: 1, Signed: m})
+		data, err := json.Marshal(signedRequest{versions: spoken(), Signed: m})
 		if err != nil {
 			t.Fatal(err)
 		}

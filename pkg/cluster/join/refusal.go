@@ -19,7 +19,7 @@ const (
 	CodeRole     Code = "role"     // the token, or the name's owner, does not allow the role
 	CodeName     Code = "name"     // a node that is alive has the name
 	CodeAddress  Code = "address"  // a node that is alive has the address
-	CodeVersion  Code = "version"  // Kubernetes here is newer than the servers', or the protocols differ
+	CodeVersion  Code = "version"  // Kubernetes here is newer than the servers', or both speak no common version of the protocol
 	CodeSettings Code = "settings" // the configuration contradicts the cluster's settings
 	CodeRemoved  Code = "removed"  // the node was removed from the cluster
 	CodeIdentity Code = "identity" // the name belongs to another machine

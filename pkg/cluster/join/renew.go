@@ -82,7 +82,8 @@ func (m Machine) storeServes() bool {
 }
 
 // each calls ask with the cluster's servers until one succeeds. It stops at a Refusal, because all servers would answer the
-// same. Only what shows another CA is no server of the cluster, so the next one is asked.
+// same. There are two exceptions: what shows another CA is no server of the cluster, and during a rollout the next server may speak
+// other versions of the protocol.
 func (r Renewer) each(ctx context.Context, ask func(s remote, roots []*x509.Certificate) error) error {
 	roots, err := cert.CertsFromFile(pki.CertFile(r.path(nodeTLS), pki.ServerCA))
 	if err != nil {
@@ -93,7 +94,7 @@ func (r Renewer) each(ctx context.Context, ask func(s remote, roots []*x509.Cert
 	for address := range withDiscovered(ctx, servers) {
 		err := ask(remote{address: address, clock: r.clock}, roots)
 		code := refusalCode(err)
-		clusterRefuses := code != "" && code != CodeCA
+		clusterRefuses := code != "" && code != CodeCA && code != CodeVersion
 		if err == nil || ctx.Err() != nil || clusterRefuses {
 			return err
 		}
@@ -174,7 +175,10 @@ func (r Renewer) askOne(ctx context.Context, s remote, roots []*x509.Certificate
 		return nil, err
 	}
 	a := answer{from: s.address}
-	if err := s.post(ctx, roots, RenewPath, signedRequest{V: protocolVersion, Signed: m}, &a); err != nil {
+	if err := s.post(ctx, roots, RenewPath, signedRequest{versions: spoken(), Signed: m}, &a); err != nil {
+		return nil, err
+	}
+	if err := checkAnswered(a.V); err != nil {
 		return nil, err
 	}
 	if holds != "" && holds == a.cas() {

@@ -17,10 +17,10 @@ func decodeRenewal(data []byte) (q *renewal, identity string, err error) {
 	if err := json.Unmarshal(data, &m); err != nil {
 		return nil, "", refuse(CodeRequest, "the request is not JSON as it should be: %v", err)
 	}
-	if m.V != protocolVersion {
-		return nil, "", refuseProtocol(m.V)
-	}
 	q = new(renewal)
+	if q.agreed, err = agree(m.versions, spoken()); err != nil {
+		return nil, "", err
+	}
 	if err := json.Unmarshal(m.Signed.Body, q); err != nil {
 		return nil, "", refuse(CodeRequest, "the request cannot be read: %v", err)
 	}
@@ -42,6 +42,7 @@ func (s *Server) renew(ctx context.Context, from string, body []byte) (any, erro
 	if err != nil {
 		return nil, fmt.Errorf("renewal of node %s: %w", logged(q.Node), err)
 	}
+	a.V = q.agreed
 	s.Log.Info("join: renewed", "from", from, "node", logged(q.Node), "identity", identity, "clock", q.Time.UTC().Format(time.RFC3339))
 	return a, nil
 }

@@ -324,7 +324,7 @@ func (s *Server) join(ctx context.Context, from string, body []byte) (any, error
 		return nil, err
 	}
 	sealed, err := o.seal.answering(salt).seal(plain)
-	return reply{V: protocolVersion, Salt: salt, Sealed: sealed}, err
+	return reply{V: e.agreed, Salt: salt, Sealed: sealed}, err
 }
 
 func refuseToken(id string) *Refusal {
