@@ -1,0 +1,31 @@
+package volumes
+
+import (
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/hack/frozen"
+)
+
+func TestFrozenList(t *testing.T) {
+	const sample = "data/2.0/volumes.json"
+	got, err := Load(frozen.Place(t, sample, t.TempDir(), ListPath))
+	if err != nil || got.Volumes[0].ClaimName() != "default/data" || !got.Volumes[0].MadeByProvisioner() {
+		t.Errorf("Load = %+v, %v; want the volume of default/data", got, err)
+	}
+	frozen.Same(t, sample, got)
+}
+
+func TestFrozenClaim(t *testing.T) {
+	const sample = "data/2.0/claim.json"
+	dir := t.TempDir()
+	if err := unix.Setxattr(dir, "trusted.cairn.claim", frozen.Read(t, sample), 0); err != nil {
+		t.Skipf("needs root, and a file system with extended attributes: %v", err)
+	}
+	got, ok := ReadClaim(dir)
+	if !ok || got.Name != "data" || !got.Retain {
+		t.Errorf("ReadClaim = %+v, %v; want the claim data, whose volume is retained", got, ok)
+	}
+	frozen.Same(t, sample, got)
+}
