@@ -9,7 +9,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 )
 
-// ErrConsole says that GRUB had the owner's serial console on record, and started the kernel with another one.
+// ErrConsole says that GRUB had the owner's serial console on record, and started the kernel with another one. The GRUB of a disk
+// that was written in data format 1 does not read the setting, and only UEFI ever renews it.
 var ErrConsole = errors.New("GRUB on this disk is too old for this setting. On a PC with UEFI, restart once this release is confirmed, which renews GRUB. " +
 	"With a BIOS and on ARM, write the image to the disk again")
 
