@@ -6,7 +6,7 @@ import (
 	"os"
 )
 
-// Arguments are those of a QEMU 7.2 or later whose guest boots from the raw
+// Arguments are those of a QEMU whose guest boots from the raw
 // image, and that logs all writes to it in the file log; they stand in the
 // place of a drive. log is made anew: blklogwrites wants a file that exists,
 // and an empty one. The image is written to as well, so keep a copy of it for

@@ -13,9 +13,8 @@ import (
 
 const (
 	program = "qemu-system-x86_64"
-	// emulatedCPU leaves out cmpxchg16b: with it, kernels that use it in
-	// their allocator crash under QEMU 7.2's translation (2026-11).
-	emulatedCPU = "qemu64,cx16=off"
+	// emulatedCPU is the model of the processor without KVM.
+	emulatedCPU = "qemu64"
 	// kvmPatience is how long the trial guest may take; a good one needs
 	// half a second.
 	kvmPatience = 4 * time.Second
