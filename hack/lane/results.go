@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -40,11 +39,9 @@ type result struct {
 	took    time.Duration // 0 for a subtest, which counts in its test
 }
 
-// results gathers the outcome of every test over all commands of a run. Several commands may use it at once.
+// results gathers the outcome of every test over all commands of a run.
 type results struct {
-	out io.Writer
-
-	mu       sync.Mutex        // guards what follows, and keeps the output of one event together
+	out      io.Writer
 	tests    map[string]result // by label
 	repeated []string          // a line for each test that started once more
 }
@@ -92,8 +89,6 @@ func (r *results) read(in io.Reader, lane Lane, update func(string)) error {
 }
 
 func (r *results) take(name string, e event, running map[string]*strings.Builder, update func(string)) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	switch e.Action {
 	case "start", "run":
 		running[name] = &strings.Builder{}
@@ -176,16 +171,12 @@ func elapsed(e event) time.Duration {
 
 // failCommand counts a command that runs no tests, such as the linter, as a failed test.
 func (r *results) failCommand(name, output string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	fmt.Fprint(r.out, output)
 	r.tests[name] = result{verdict: failed, reason: "    " + shorten(strings.ReplaceAll(strings.TrimSpace(output), "\n", " | ")) + "\n"}
 }
 
 // forgetVoid drops the results of those tests that failed after they or a subtest called Void, and returns these tests.
 func (r *results) forgetVoid(tests []Test) (spoiled []Test) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	for _, t := range tests {
 		test, cause := label(t.Lane, t.Package, t.Name), ""
 		isOwn := func(name string, _ result) bool { return name == test || strings.HasPrefix(name, test+"/") }
@@ -207,8 +198,6 @@ func (r *results) forgetVoid(tests []Test) (spoiled []Test) {
 
 // judge returns an error that names those of tests that failed or never ran. With mustRun, a test that was skipped has failed.
 func (r *results) judge(tests []Test, mustRun bool) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	var names []string
 	for _, t := range tests {
 		name := label(t.Lane, t.Package, t.Name)

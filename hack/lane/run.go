@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"slices"
-	"sync"
 
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/progress"
@@ -43,26 +42,14 @@ func Run(ctx context.Context, tests []Test, o Options) error {
 		return err
 	}
 	r := newResults(o.Output)
-	errs := make([]error, len(all))
-	var running sync.WaitGroup
-	for i, c := range all {
-		running.Go(func() {
-			if err := runWithRepeat(ctx, c, o, r); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", c.name, err)
-			}
-		})
-		if sideBySide := i+1 < len(all) && c.startsGateMachines() && all[i+1].startsGateMachines(); !sideBySide {
-			running.Wait()
+	var errs []error
+	for _, c := range all {
+		if err := runWithRepeat(ctx, c, o, r); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", c.name, err))
 		}
 	}
 	r.print()
 	return cmp.Or(ctx.Err(), errors.Join(errs...))
-}
-
-// startsGateMachines reports whether c is one of the gate's lanes native and vm. These two run side by side: the gate's machine in QEMU
-// has one processor, and its clusters need about one more.
-func (c command) startsGateMachines() bool {
-	return len(c.marked) > 0 && !slices.ContainsFunc(c.marked, func(t Test) bool { return t.Set != GateSet })
 }
 
 // prepare gets the images and the QEMU that tests need.
