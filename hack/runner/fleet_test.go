@@ -76,10 +76,10 @@ func newFleet(t *testing.T, specs ...fleetSpec) *fleet {
 		defer f.mu.Unlock()
 		for name, m := range f.machines {
 			if t.Failed() {
-				t.Logf("the end of %s's console:\n%s", name, m.Console().Tail(40))
+				showEnd(t, name+"'s console", m.Console().Tail(40))
 				for _, process := range []string{"join", "store", "control", "node"} {
 					if out, err := m.Run(context.Background(), "tail -n 25 /run/cairn/log/"+process+".log"); err == nil {
-						t.Logf("the end of %s's log of %s:\n%s", name, process, out)
+						showEnd(t, name+"'s log of "+process, out)
 					}
 				}
 			}

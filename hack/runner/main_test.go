@@ -3,6 +3,7 @@ package runner
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -50,4 +51,9 @@ func check(ctx context.Context, t *testing.T, m Machine, built *image.Output, di
 		t.Fatalf("%v\n%s", err, out.String())
 	}
 	t.Logf("%s:\n%s", m.Name(), out.String())
+}
+
+// showEnd prints the end of a log. It is no message of t, so the summary of a run repeats the failure and not this.
+func showEnd(t *testing.T, of, text string) {
+	fmt.Fprintf(t.Output(), "the end of %s:\n%s\n", of, text)
 }

@@ -198,7 +198,7 @@ func TestNativeRestore(t *testing.T) {
 	// PostgreSQL would not miss most of its files.
 	doesInPod(t, m, "deploy/receipts", `cd /data; mkdir -p a/b empty; for i in $(seq 50); do echo $i > a/b/$i; done; : > nothing; echo 1 > .hidden; ln -s a/b/1 link`)
 	const listFiles = `cd /var/lib/cairn; find storage/*_receipts server/manifests server/static | sort | while read f; do
-		stat -c '%n %F %a %u' $f; [ ! -f $f ] || sha256sum $f; done`
+		stat -c '%n %F' $f; [ ! -f $f ] || sha256sum $f; done; find storage/*_receipts | sort | xargs stat -c '%n %a %u'`
 	files := does(t, m, listFiles)
 
 	backup := o.backUp(m)

@@ -56,7 +56,7 @@ func startNative(t *testing.T, number int, o NativeOptions) *Native {
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the end of %s's console:\n%s", m.Name(), m.Console().Tail(60))
+			showEnd(t, m.Name()+"'s console", m.Console().Tail(60))
 		}
 		must(t, m.Kill())
 	})

@@ -53,7 +53,7 @@ func power(t *testing.T, m *VM) {
 	t.Logf("runs on %s", m.Emulated())
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("the console's end:\n%s", m.Console().Tail(60))
+			showEnd(t, m.Name()+"'s console", m.Console().Tail(60))
 		}
 		if err := m.Kill(); err != nil {
 			t.Error(err)
