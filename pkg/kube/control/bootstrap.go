@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -83,13 +84,20 @@ func (p *plane) bootstrap(ctx context.Context) error {
 	}
 }
 
-// tooBusy reports whether a request failed only because the apiserver had no time for it.
+// tooBusy reports whether a request failed only because the apiserver had no time for it, or its store was changing leaders.
 func tooBusy(err error) bool {
+	if err == nil {
+		return false
+	}
 	switch apierrors.ReasonForError(err) {
 	case metav1.StatusReasonTimeout, metav1.StatusReasonServerTimeout, metav1.StatusReasonTooManyRequests, metav1.StatusReasonServiceUnavailable:
 		return true
 	case metav1.StatusReasonForbidden: // an admission plugin is not ready, although /readyz has passed
 		return strings.Contains(err.Error(), "not yet ready to handle request")
+	case metav1.StatusReasonUnknown, metav1.StatusReasonInternalError: // the apiserver passes on the store's error as text
+		if strings.Contains(err.Error(), "code = "+codes.Unavailable.String()) {
+			return true
+		}
 	}
 	return utilnet.IsTimeout(err)
 }

@@ -28,11 +28,14 @@ func TestBootstrapOutlastsABusyServer(t *testing.T) {
 	if err := os.WriteFile(key, []byte("a key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	noLeader := &apierrors.StatusError{ErrStatus: metav1.Status{Code: 500, Message: "rpc error: code = Unavailable desc = error reading from server: EOF"}}
 	for problem, passes := range map[error]bool{
 		forbidden("not yet ready to handle request"):             true,
 		apierrors.NewTimeoutError("request did not complete", 0): true,
-		os.ErrDeadlineExceeded:                                   true,
-		forbidden("a policy denied the request"):                 false,
+		noLeader: true,
+		apierrors.NewInternalError(errors.New("a broken object")): false,
+		os.ErrDeadlineExceeded:                   true,
+		forbidden("a policy denied the request"): false,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			client, requests := fake.NewClientset(), 0
