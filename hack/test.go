@@ -26,7 +26,8 @@ const testHelp = `Run one of the three sets of tests. All need root.
            chaos and of power cuts
   release  Kubernetes' conformance tests, all of chaos and of the power cuts, ARM, and other projects' programs
 
-long and release take hours, so run them in shards. With CI set, a test fails if this machine cannot run its lane.`
+long and release take hours, so run them in shards. With CI set, a test that starts machines or is of long or
+release fails if it skips itself. hack/README.md has the details.`
 
 func testCommand() *cobra.Command {
 	var choice lane.Choice
@@ -37,8 +38,7 @@ func testCommand() *cobra.Command {
 		Long:  testHelp,
 		Example: "  ./build.sh test\n  ./build.sh test --lane unit\n  ./build.sh test long --shard 3/22\n  ./build.sh test release --list\n" +
 			"  ./build.sh test --run TestNativeMembers",
-		Args:      cobra.MatchAll(cobra.MaximumNArgs(1), cobra.OnlyValidArgs),
-		ValidArgs: []string{string(lane.GateSet), string(lane.LongSet), string(lane.ReleaseSet)},
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				choice.Set = lane.Set(args[0])
@@ -63,9 +63,9 @@ func testCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.Var(&choice.Shard, "shard", "only part I of N parts of about the same length")
-	f.StringVar((*string)(&choice.Lane), "lane", "", fmt.Sprintf("only one of the lanes %v", lane.Lanes))
+	f.StringVar((*string)(&choice.Lane), "lane", "", "only one lane: "+lane.Names())
 	f.StringVar(&choice.Run, "run", "", "only tests that match this pattern, as in go test -run; of all sets unless you name one")
-	f.BoolVar(&list, "list", false, "print the tests with their sets, lanes and minutes, and run nothing")
+	f.BoolVar(&list, "list", false, "print the tests and run nothing; those of long and release have their minutes")
 	cmd.SetOut(os.Stdout)
 	cmd.AddCommand(&cobra.Command{
 		Use:     "govulncheck",
@@ -118,7 +118,7 @@ func listTests(out io.Writer, tests []lane.Test) error {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", t.Set, t.Lane, minutes, t.Package, t.Name)
 	}
 	if sum := lane.Sum(tests); sum > 0 {
-		fmt.Fprintf(w, "%d tests, about %d minutes on two cores without KVM\n", len(tests), sum)
+		fmt.Fprintf(w, "tests: %d; minutes on two cores without KVM: about %d\n", len(tests), sum)
 	}
 	return w.Flush()
 }

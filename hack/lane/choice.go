@@ -25,8 +25,10 @@ func (c Choice) Of(all []Test) ([]Test, error) {
 	switch {
 	case err != nil:
 		return nil, fmt.Errorf("--run: %w", err)
+	case !slices.Contains([]Set{"", GateSet, LongSet, ReleaseSet}, c.Set):
+		return nil, fmt.Errorf("%q is no set: want gate, long or release; --lane and --run choose a part of one", c.Set)
 	case c.Lane != "" && !slices.Contains(Lanes, c.Lane):
-		return nil, fmt.Errorf("--lane %s: want one of %v", c.Lane, Lanes)
+		return nil, fmt.Errorf("--lane %s: want one of %s", c.Lane, Names())
 	case c.Shard != Shard{} && c.Set != LongSet && c.Set != ReleaseSet:
 		return nil, errors.New("--shard is for the sets long and release")
 	}
@@ -38,9 +40,23 @@ func (c Choice) Of(all []Test) ([]Test, error) {
 		return t.Lane != cmp.Or(c.Lane, t.Lane) || !name.MatchString(t.Name)
 	})
 	if len(chosen) == 0 {
-		return nil, errors.New("no test matches; --list shows the tests of a set")
+		return nil, fmt.Errorf("no test matches %s; --run without a set looks in all sets", c)
 	}
 	return chosen, nil
+}
+
+// String returns the choice as it is typed.
+func (c Choice) String() string {
+	words := []string{string(c.Set)}
+	if c.Set == "" && c.Run == "" {
+		words[0] = string(GateSet)
+	}
+	for _, flag := range [][2]string{{"--shard", c.Shard.String()}, {"--lane", string(c.Lane)}, {"--run", c.Run}} {
+		if flag[1] != "" {
+			words = append(words, flag[:]...)
+		}
+	}
+	return strings.TrimSpace(strings.Join(words, " "))
 }
 
 // lints reports whether the run includes the linter, which is a part of the gate's unit lane.
@@ -70,7 +86,7 @@ func (s *Shard) Set(text string) error {
 	i, errIndex := strconv.Atoi(index)
 	n, errCount := strconv.Atoi(count)
 	if errors.Join(errIndex, errCount) != nil || i < 1 || i > n {
-		return errors.New("want I/N with I from 1 to N, such as 3/20")
+		return errors.New("want I/N with I from 1 to N, such as 3/22")
 	}
 	*s = Shard{i, n}
 	return nil

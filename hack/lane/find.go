@@ -76,7 +76,7 @@ func testsOf(decl ast.Decl, pkg string) ([]Test, error) {
 	case len(calls) == 0:
 		return nil, nil
 	case !isTest || len(calls) > 1 || calls[0].Pos() != f.Body.List[0].Pos():
-		return nil, errors.New("a mark of package lane must be the first statement of a test function, and the only one")
+		return nil, errors.New("only one mark of package lane is allowed, as the first statement of a test function")
 	}
 	return readMark(calls[0], Test{Package: pkg, Name: f.Name.Name})
 }
@@ -100,7 +100,7 @@ func readMark(mark *ast.CallExpr, test Test) (all []Test, err error) {
 			test.Minutes = Minutes(minutes)
 		}
 		if args = args[1:]; test.Minutes <= 0 {
-			return nil, fmt.Errorf("%s must give its minutes as a number above 0", test.Name)
+			return nil, fmt.Errorf("%s must give its minutes as a literal number above 0", test.Name)
 		}
 	}
 	for _, arg := range args {

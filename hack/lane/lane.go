@@ -7,6 +7,7 @@ package lane
 import (
 	"os"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/build/target"
@@ -37,6 +38,15 @@ const (
 
 // Lanes lists the lanes in the order in which they run.
 var Lanes = []Lane{Unit, Native, VM, ARM64, ARMv7, Mixed}
+
+// Names returns the lanes as a list for a person.
+func Names() string {
+	var names []string
+	for _, l := range Lanes {
+		names = append(names, string(l))
+	}
+	return strings.Join(names, ", ")
+}
 
 // targets returns the targets whose images a lane needs, the one under test first. ARM machines join a server for amd64.
 func (l Lane) targets() []target.Target {

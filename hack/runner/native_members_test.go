@@ -43,6 +43,7 @@ func TestNativeMembers(t *testing.T) {
 // testDeletedInService deletes the Node of an agent that runs: the cluster refuses it, and it joins again by itself, for
 // it has a token.
 func testDeletedInService(t *testing.T, f *fleet) {
+	mayRestart(t, "cart-1", "node") // it ends with its Node
 	ctx := within(t, 4*time.Minute)
 	c := f.access(ctx, t, "yard-1")
 	node, err := c.CoreV1().Nodes().Get(ctx, "cart-1", metav1.GetOptions{})

@@ -246,7 +246,7 @@ func TestNativeBackupsToDrive(t *testing.T) {
 	fails(t, m, "cairnctl backup send", "no space left on device")
 	shows(t, m, "ls /var/lib/usb", `^cairn-sched-usb-\S+-1\.age\s+lost\+found$`)
 	does(t, m, "rm /var/lib/cairn/server/static/chart")
-	answers(t, m, "cairnctl backup send", `^Sent .*-[3-9]\.age`)
+	answers(t, m, "cairnctl backup send", `^Sent .*-[2-9]\.age`)
 	if all := backupsAt(t, m); len(all) != 2 || fetchAndVerify(t, m) != all[1].Name {
 		t.Errorf("the drive holds %v; want two backups, of which the last is fetched", all)
 	}

@@ -47,6 +47,7 @@ func TestNativeTraefik(t *testing.T) {
 	t.Run("public configurations", s.testPublic)
 	t.Run("Traefik's own chart", func(t *testing.T) {
 		does(t, s, "cat > /var/lib/cairn/config.d/off.yaml", "cairn: {cluster: {disable: [traefik]}}")
+		mayRestart(t, "gate", "node") // it follows a switch of add-ons so
 		f.kill("gate")
 		m := f.mustStart(hub)
 		shows(t, m, "kubectl -n kube-system get addon cairn-traefik-crds", "Applied .*middlewares")

@@ -104,7 +104,7 @@ func open(t *testing.T, path string) *os.File {
 }
 
 func TestBuildTwiceGivesTheSameBytes(t *testing.T) {
-	lane.Long(t, 1, lane.Unit)
+	lane.Long(t, 3, lane.Unit)
 	s := spec(t)
 	first, second := build(t, s), build(t, s)
 	if !same(t, open(t, first), open(t, second)) {
