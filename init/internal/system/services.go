@@ -94,7 +94,8 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			// Most of its 5000 goroutines need less stack than the average, which Go would give each new one.
 			Env:          []string{"GODEBUG=adaptivestackstart=0"},
 			ReadyTimeout: 15 * time.Minute, // a very slow machine needs more than the usual five, and would need them again
-			OOMScore:     -950, MemoryLimit: memory{40, 200 * mib, 4096 * mib}.of(total), GOGC: 30, StopGrace: 15 * time.Second,
+			OOMScore:     -950, MemoryLimit: memory{40, 200 * mib, 4096 * mib}.of(total), GOGC: 30,
+			StopGrace:        25 * time.Second, // it waits up to 7 s for its controllers, and then 10 s for the API server
 			StartupCPUWeight: startFirst,
 		},
 		{
