@@ -375,6 +375,7 @@ func TestNativeRestoreSurvivors(t *testing.T) {
 	backup, err := io.ReadAll(decrypted)
 	must(t, err)
 	f.blank(agent("latecomer", "10.88.0.134", url))
+	mayRestart(t, "latecomer", "node") // the restored cluster does not know it, so it joins again
 	f.destroy("left")
 	f.destroy("right")
 

@@ -52,6 +52,9 @@ func TestNativeRotation(t *testing.T) {
 		showsStatus(t, f.machine(name), `control +ready`) // a server that is still starting cannot take part
 		r.doors[name] = f.keeperDoor(ctx, t, name, r.keeper)
 	}
+	for name := range f.specs {
+		mayRestart(t, name, "node") // after each rotation, to give pods new tokens
+	}
 	if !t.Run("in use", func(t *testing.T) { testReplacedInUse(t, r) }) {
 		return
 	}
