@@ -73,7 +73,7 @@ func (p *plane) bootstrap(ctx context.Context) error {
 	defer warn("")
 	for {
 		err := p.createObjects(ctx)
-		if !tooBusy(err) {
+		if !transient(err) {
 			return err
 		}
 		p.log.Warn("the apiserver is busy; trying again", "error", err)
@@ -84,8 +84,8 @@ func (p *plane) bootstrap(ctx context.Context) error {
 	}
 }
 
-// tooBusy reports whether a request failed only because the apiserver had no time for it, or its store was changing leaders.
-func tooBusy(err error) bool {
+// transient reports whether a request failed only because the apiserver had no time for it, or its store was changing leaders.
+func transient(err error) bool {
 	if err == nil {
 		return false
 	}
