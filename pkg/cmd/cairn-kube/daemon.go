@@ -32,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -48,6 +49,7 @@ type daemon struct {
 	// patience is how long init waits for a sign of life; 0: it expects none.
 	patience time.Duration
 	member   bool // of a cluster, when joining began
+	problems *problem.Board
 }
 
 // runDaemon runs one of the long-running parts until SIGTERM or SIGINT.
@@ -64,6 +66,7 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 	if err != nil {
 		return err
 	}
+	d.problems = problem.NewBoard(problem.Dir, name, log)
 	ctx, cancel := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer cancel()
 	onIdle := timerslack.Follow
