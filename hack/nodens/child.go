@@ -11,10 +11,11 @@ import (
 	"runtime"
 	"strings"
 
-	"github.com/cairn-os/cairn/pkg/boot/bootloader"
-	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/mount"
 )
 
 const (
@@ -173,7 +174,7 @@ func (o *order) mounts() []mount.Mount {
 	}
 	if o.Disk != "" {
 		all = append(all, mount.Mount{Source: o.Disk, Target: partition.Files, Flags: unix.MS_BIND},
-			mount.Mount{Source: filepath.Join(o.Disk, partition.System), Target: bootloader.Mount, Flags: unix.MS_BIND})
+			mount.Mount{Source: filepath.Join(o.Disk, partition.System), Target: layout.SystemMount, Flags: unix.MS_BIND})
 	}
 	return append(all, o.Cgroups.mounts()...)
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/config/component"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // The roles of a machine.
@@ -112,7 +113,7 @@ func (c Cairn) Server() string {
 	}
 	port := u.Port()
 	if port == "" {
-		port = "6443"
+		port = strconv.Itoa(layout.APIPort)
 	}
 	return net.JoinHostPort(u.Hostname(), port)
 }

@@ -7,11 +7,13 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cairn-os/cairn/pkg/config/component"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // k3sConfig is k3s's file with arguments.
@@ -76,8 +78,8 @@ var k3sFlags = map[string]k3sFlag{
 	"disable-cloud-controller":   {bare: true},
 	"disable-selinux":            {bare: true},
 	"write-kubeconfig-mode":      {},
-	"https-listen-port":          {only: "6443"},
-	"advertise-port":             {only: "6443"},
+	"https-listen-port":          {only: strconv.Itoa(layout.APIPort)},
+	"advertise-port":             {only: strconv.Itoa(layout.APIPort)},
 	"cluster-domain":             {only: "cluster.local"},
 	"cluster-dns":                {warning: "ignored: DNS has the tenth address of the service network"},
 	"private-registry":           {only: K3sRegistries},

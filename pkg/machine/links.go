@@ -4,18 +4,17 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"sync"
 
-	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/machine/commands"
 )
@@ -31,7 +30,7 @@ type links struct {
 // run keeps the links until ctx ends.
 func (l *links) run(ctx context.Context) {
 	log := l.site.Log
-	runner := &commands.Runner{Program: "/usr/bin/cairnctl", SpoolDir: "/var/tmp", Log: log}
+	runner := &commands.Runner{Program: layout.Cairnctl, SpoolDir: layout.TempDir, Log: log}
 	tree, err := cgroup.Open(cgroup.Root)
 	if err == nil {
 		runner.Group, err = tree.Create("remote")
@@ -57,7 +56,7 @@ func (l *links) servers() []string {
 		return nil // the machine has not joined yet
 	}
 	if l.site.Role == membership.Server { // its own API server is missing in the list while that restarts
-		all = append(slices.DeleteFunc(all, isOwnAddress), fmt.Sprint("127.0.0.1:", firewall.APIPort))
+		all = append(slices.DeleteFunc(all, isOwnAddress), layout.OwnAPIServer())
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

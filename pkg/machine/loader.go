@@ -9,6 +9,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/loader"
 	"github.com/cairn-os/cairn/pkg/boot/loader/bundled"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/efi"
 	"github.com/cairn-os/cairn/pkg/machine/netboot"
 )
@@ -43,7 +44,7 @@ func (u *upgrades) keepLoader(ctx context.Context) {
 }
 
 func (u *upgrades) renewLoader(ctx context.Context) (renewed bool, err error) {
-	update := loader.Update{Disk: bootloader.Dir{Path: bootloader.Mount}}
+	update := loader.Update{Disk: bootloader.Dir{Path: layout.SystemMount}}
 	update.Before = func(next loader.Files) error { return sealLoader(ctx, next) }
 	if update.Next, update.Certificate, err = bundled.Read(netboot.Blank); err != nil {
 		return false, err

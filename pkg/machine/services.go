@@ -10,6 +10,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
@@ -83,7 +84,7 @@ func (m *Machine) kubeletClient() (kubeclient.Client, error) {
 // ownServerClient is like kubeletClient, but asks this machine's own API server.
 func (m *Machine) ownServerClient() (kubeclient.Client, error) {
 	client, err := m.kubeletClient()
-	client.Server = &url.URL{Scheme: "https", Host: ownServer}
+	client.Server = &url.URL{Scheme: "https", Host: layout.OwnAPIServer()}
 	return client, err
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/machine/neighbours"
 	"github.com/cairn-os/cairn/pkg/machine/netboot"
@@ -38,7 +39,7 @@ var _ neighbours.Cluster = site{}
 const mostNeighbours = 16
 
 // ingestDir is below the root of package containerd, which is too large to link.
-const ingestDir = "/var/lib/cairn/containerd/io.containerd.content.v1.content/ingest"
+const ingestDir = layout.ContainerdDir + "/io.containerd.content.v1.content/ingest"
 
 // keepServing runs serve until ctx ends. It tells the console of each new reason for which serve ends.
 func (m *Machine) keepServing(ctx context.Context, name string, serve func() error) {
@@ -68,9 +69,9 @@ func (m *Machine) answerMulticast(ctx context.Context) {
 	switch role := m.opt.Role; {
 	case m.opt.Idle:
 	case role == membership.Server:
-		port = firewall.APIPort
+		port = layout.APIPort
 	case role == membership.Witness:
-		port = firewall.StorePort
+		port = layout.StorePort
 	}
 	m.keepServing(ctx, "multicast DNS", func() error { return responder.Run(ctx, m.opt.Node, port) })
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/watchdog/recipe"
@@ -29,10 +30,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-const (
-	upgradeDir = "/var/lib/cairn/upgrade"
-	ownServer  = "127.0.0.1:6443"
-)
+const upgradeDir = layout.StateDir + "/upgrade"
 
 // Upgrades configure the machine's upgrades.
 type Upgrades struct {
@@ -87,7 +85,7 @@ func (m *Machine) newUpgrades(ctx context.Context) (*upgrades, error) {
 	if err != nil {
 		return nil, fmt.Errorf("upgrades: cairn.time_zone: %w", err)
 	}
-	selector := bootloader.New(bootloader.Dir{Path: bootloader.Mount})
+	selector := bootloader.New(bootloader.Dir{Path: layout.SystemMount})
 	selector.Watchdog = u.watchdogRecipe
 	o := upgrade.Options{Settings: m.opt.Upgrades.Upgrade, Zone: zone, Engine: upgrade.Engine{
 		Running: u.running, Selector: selector, History: u.history, Slots: upgrade.Partitions(device), Host: u, Services: u, Log: m.opt.Log,

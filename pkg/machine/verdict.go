@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/config/redact"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/verdictwatch"
 	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
@@ -19,7 +19,7 @@ const bootGrace = 5 * time.Minute
 // reportVerdict keeps the machine's verdict in its Node until ctx ends.
 func (m *Machine) reportVerdict(ctx context.Context) {
 	api := kubeclient.Direct{
-		TLSDir: m.opt.TLSDir, User: "kubelet-client", Membership: m.opt.Membership, First: []string{balancer.DefaultListen},
+		TLSDir: m.opt.TLSDir, User: "kubelet-client", Membership: m.opt.Membership, First: []string{layout.OwnBalancer()},
 	}
 	w := verdictwatch.Watcher{
 		Verdict: m.ownVerdict, Node: ownnode.Client{Name: m.opt.Node, Access: api.Access}, Log: m.opt.Log,

@@ -7,12 +7,13 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/boot/supervise"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/healthwatch"
 	"github.com/cairn-os/cairn/pkg/upgrade/health"
 )
 
 // healthFile outlives a restart for the machine's health.
-const healthFile = "/var/lib/cairn/health.json"
+const healthFile = layout.StateDir + "/health.json"
 
 // watched is the machine as package healthwatch sees it.
 type watched struct {

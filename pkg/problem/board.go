@@ -13,12 +13,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Dir has a file for each process with the problems that it knows. It is in memory, so a full disk does not hide them. The status reads
 // the files, so it needs no answer from a process that is starting or has ended.
-const Dir = "/run/cairn/problems"
+const Dir = layout.RunDir + "/problems"
 
 // Board is the present problems of one process. It may be used concurrently. The zero value keeps them in memory, and a nil Board
 // drops them.

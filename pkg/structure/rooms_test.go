@@ -18,7 +18,7 @@ const module = "github.com/cairn-os/cairn/"
 // rooms lists the folders of the tree in import order: a package may import its own room and the rooms before it.
 // pkg/README.md says what lives in each.
 var rooms = []string{
-	"pkg/linux", "pkg/problem", "pkg/store", "pkg/cluster", "pkg/config", "pkg/boot", "pkg/upgrade", "pkg/backup", "pkg/machine", "pkg/kube",
+	"pkg/linux", "pkg/layout", "pkg/problem", "pkg/store", "pkg/cluster", "pkg/config", "pkg/boot", "pkg/upgrade", "pkg/backup", "pkg/machine", "pkg/kube",
 	"init", "pkg/cmd", "pkg/build", "hack", "pkg/structure",
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/generation"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -134,7 +135,7 @@ func indent(logf guard.Logf, lines string) {
 // wantedInstall returns how the system on disk shall install itself. An installed system never does. A USB drive or CD without any
 // configuration asks on the console: nobody could log in to it.
 func wantedInstall(l loaded, disk string) config.Install {
-	if _, err := os.Stat(filepath.Join(bootloader.Mount, bootloader.Installed)); err == nil {
+	if _, err := os.Stat(filepath.Join(layout.SystemMount, bootloader.Installed)); err == nil {
 		return config.Install{}
 	}
 	if len(l.config.Cairn.Install.Cluster) > 0 && l.config.Cairn.ServerURL != "" { // a diskless machine that is approved
@@ -211,7 +212,7 @@ func (c cdDrives) find() (drive string, data []byte, err error) {
 
 // readCD returns the config file of a CD for cloud-init's NoCloud, for k3OS, or of OpenStack's config drive.
 func readCD(drive string) (data []byte, err error) {
-	const dir = "/run/cairn/cd"
+	const dir = layout.RunDir + "/cd"
 	if err := (mount.Mount{Source: drive, Target: dir, Type: "iso9660", Flags: unix.MS_RDONLY | noSuid | noDev | noExec}).Apply("/"); err != nil {
 		return nil, err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/provision"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 	"github.com/cairn-os/cairn/pkg/linux/vt"
 )
@@ -84,7 +85,7 @@ func keepSerialConsole(m *machine) error {
 	}
 	restart := false
 	if !live.Is(m.data.disk) {
-		restart, err = bootloader.New(bootloader.Dir{Path: bootloader.Mount}).KeepConsole(want, string(running))
+		restart, err = bootloader.New(bootloader.Dir{Path: layout.SystemMount}).KeepConsole(want, string(running))
 	} else if !bootargs.HasConsole(string(running), want) {
 		err = errors.New("this system runs from memory, so its CD or its netboot server chooses the kernel's console; set the key there")
 	}

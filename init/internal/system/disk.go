@@ -16,9 +16,9 @@ import (
 	"github.com/cairn-os/cairn/init/internal/entry"
 	"github.com/cairn-os/cairn/init/internal/trial"
 	"github.com/cairn-os/cairn/init/internal/unlock"
-	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/reaper"
@@ -52,19 +52,19 @@ func (m *machine) findBootDisk(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	err = mount.Mount{Source: system.Path(), Target: bootloader.Mount, Type: "vfat", Flags: unix.MS_RDONLY | noSuid | noDev | noExec,
+	err = mount.Mount{Source: system.Path(), Target: layout.SystemMount, Type: "vfat", Flags: unix.MS_RDONLY | noSuid | noDev | noExec,
 		Data: "umask=0077"}.Apply("/")
 	if err != nil {
 		// The machine works without seed configuration and slot state: it uses its last good configuration.
 		m.log.Printf("the boot selector's partition cannot be read: %v", err)
 		m.seedErr = err
 		// cairnd must not find an empty folder, where it would write a slot state that GRUB never sees.
-		if err := os.Remove(bootloader.Mount); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := os.Remove(layout.SystemMount); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			m.log.Print(err)
 		}
 		return nil
 	}
-	m.slot.begin(trial.At(bootloader.Mount))
+	m.slot.begin(trial.At(layout.SystemMount))
 	return nil
 }
 
@@ -88,7 +88,7 @@ func isDataDisk(d blockdev.Device) bool {
 // findSlot is for a container with slots. The program that started it has chosen the slot and mounted the boot selector's
 // files where a machine has them.
 func (m *machine) findSlot(context.Context) error {
-	m.slot.begin(trial.At(bootloader.Mount))
+	m.slot.begin(trial.At(layout.SystemMount))
 	return nil
 }
 
@@ -202,7 +202,7 @@ func (d *dataPartition) unpackParked(ctx context.Context) error {
 		return err
 	}
 	d.log.Print("unpacking container images")
-	if err := d.run(ctx, "/usr/bin/tar", "-xf", path, "-C", "/var/lib/cairn", strings.TrimSuffix(partition.Parked, "/")); err != nil {
+	if err := d.run(ctx, "/usr/bin/tar", "-xf", path, "-C", layout.StateDir, strings.TrimSuffix(partition.Parked, "/")); err != nil {
 		return fmt.Errorf("the container images may need a larger disk: %w", err)
 	}
 	unix.Sync()

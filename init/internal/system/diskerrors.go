@@ -16,13 +16,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 )
 
 const (
 	// repairsFile lists the starts that repaired the data partition after an error.
-	repairsFile = "/var/lib/cairn/disk-repairs.json"
+	repairsFile = layout.StateDir + "/disk-repairs.json"
 	// After mostRepairs within repairsWindow, an error no longer restarts the machine: the disk is worn out.
 	mostRepairs   = 3
 	repairsWindow = 24 * time.Hour

@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
@@ -113,7 +114,7 @@ func (d *dataPartition) inUse() error {
 
 // leftByIdleBoots are the files and folders that a machine writes although its configuration is wrong. They are nobody's data.
 var leftByIdleBoots = []string{
-	"/var/log", "/var/lib/cairn/ssh", "/" + hostnameFile, "/" + machineIDFile, leaseDir, repairsFile,
+	"/var/log", layout.StateDir + "/ssh", "/" + hostnameFile, "/" + machineIDFile, leaseDir, repairsFile,
 	clockfile.Path, crashlog.Kept, logfile.PreviousDir,
 }
 

@@ -16,13 +16,14 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/provision"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 const (
 	hostnameFile  = "var/lib/cairn/hostname"
 	machineIDFile = "var/lib/cairn/machine-id"
-	hostKey       = "/var/lib/cairn/ssh/dropbear_ed25519_host_key"
+	hostKey       = layout.StateDir + "/ssh/dropbear_ed25519_host_key"
 )
 
 func (m *machine) setHostname(context.Context) error {

@@ -9,8 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
+	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config/generation"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
+	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
 const (
@@ -50,16 +54,16 @@ type directory struct {
 // directories are on the data partition or on a tmpfs.
 func directories() []directory {
 	return []directory{
-		{"/var/lib/cairn", 0o700}, {"/var/lib/cairn/config", 0o700}, {generation.Dir, 0o700}, {"/var/lib/cairn/config.d", 0o700},
-		{"/var/lib/cairn/images", 0o700}, {"/var/lib/cairn/ssh", 0o700}, {crashlog.Kept, 0o700}, {"/var/lib/cairn/network", 0o700},
-		{"/var/lib/cairn/store", 0o700}, {"/var/lib/cairn/server", 0o700}, {"/var/lib/cairn/node", 0o700}, {"/var/lib/cairn/containerd", 0o700},
-		{"/var/lib/cairn/server/manifests", 0o700}, {"/var/lib/cairn/server/static", 0o700}, {"/var/lib/cairn/storage", 0o700},
-		{"/var/lib/cairn/pod-manifests", 0o700}, {"/var/opt/cni/bin", 0o755},
+		{layout.StateDir, 0o700}, {layout.StateDir + "/config", 0o700}, {generation.Dir, 0o700}, {sources.Dir, 0o700},
+		{partition.DataImages, 0o700}, {layout.StateDir + "/ssh", 0o700}, {crashlog.Kept, 0o700}, {leaseDir, 0o700},
+		{layout.StoreDir, 0o700}, {layout.ServerDir, 0o700}, {layout.NodeDir, 0o700}, {layout.ContainerdDir, 0o700},
+		{layout.ServerDir + "/manifests", 0o700}, {layout.ServerDir + "/static", 0o700}, {layout.VolumesDir, 0o700},
+		{layout.StaticPodDir, 0o700}, {"/var/opt/cni/bin", 0o755},
 		{"/var/lib/rancher/k3s/server", 0o700}, {"/var/lib/rancher/k3s/agent/etc/cni", 0o700}, {"/var/lib/rancher/k3s/data/current", 0o700},
-		{"/run/containerd", 0o711}, {"/run/k3s", 0o711},
+		{layout.ContainerdRunDir, 0o711}, {"/run/k3s", 0o711},
 		{"/var/lib/kubelet", 0o700}, {"/var/log", 0o755}, {"/var/log/pods", 0o755}, {"/var/log/containers", 0o755},
-		{"/var/cache", 0o755}, {"/var/tmp", 0o1777},
-		{"/run/cairn", 0o755}, {"/run/cairn/log", 0o700}, {"/run/cairn/notify", 0o700}, {"/run/lock", 0o755},
+		{"/var/cache", 0o755}, {layout.TempDir, 0o1777},
+		{layout.RunDir, 0o755}, {logfile.Dir, 0o700}, {layout.NotifyDir, 0o700}, {"/run/lock", 0o755},
 	}
 }
 
@@ -68,15 +72,15 @@ func links() [][2]string {
 	return [][2]string{
 		{"/proc/self/fd", "/dev/fd"}, {"fd/0", "/dev/stdin"}, {"fd/1", "/dev/stdout"}, {"fd/2", "/dev/stderr"},
 		{"/run", "/var/run"}, {"/run/lock", "/var/lock"},
-		{"/var/lib/cairn/server/manifests", "/var/lib/rancher/k3s/server/manifests"},
-		{"/var/lib/cairn/server/static", "/var/lib/rancher/k3s/server/static"},
-		{"/var/lib/cairn/storage", "/var/lib/rancher/k3s/storage"},
-		{"/var/lib/cairn/images", "/var/lib/rancher/k3s/agent/images"},
-		{"/var/lib/cairn/pod-manifests", "/var/lib/rancher/k3s/agent/pod-manifests"},
+		{layout.ServerDir + "/manifests", "/var/lib/rancher/k3s/server/manifests"},
+		{layout.ServerDir + "/static", "/var/lib/rancher/k3s/server/static"},
+		{layout.VolumesDir, "/var/lib/rancher/k3s/storage"},
+		{partition.DataImages, "/var/lib/rancher/k3s/agent/images"},
+		{layout.StaticPodDir, "/var/lib/rancher/k3s/agent/pod-manifests"},
 		{"/etc/cni/net.d", "/var/lib/rancher/k3s/agent/etc/cni/net.d"},
 		{"/opt/cni/bin", "/var/lib/rancher/k3s/data/cni"}, {"/opt/cni/bin", "/var/lib/rancher/k3s/data/current/bin"},
-		{"/run/containerd", "/run/k3s/containerd"},
-		{"/var/lib/cairn/containerd", "/var/lib/rancher/k3s/agent/containerd"}, {"/var/lib/cairn/containerd", "/var/lib/containerd"},
+		{layout.ContainerdRunDir, "/run/k3s/containerd"},
+		{layout.ContainerdDir, "/var/lib/rancher/k3s/agent/containerd"}, {layout.ContainerdDir, "/var/lib/containerd"},
 	}
 }
 
@@ -129,7 +133,7 @@ var lastingEtc = []string{"/etc/cni", "/etc/cdi", "/etc/kubernetes/node-feature-
 
 // mountEtc lays a tmpfs over the root's /etc. Each boot writes the configuration's files there anew.
 func mountEtc(context.Context) error {
-	const base = "/run/cairn/etc"
+	const base = layout.RunDir + "/etc"
 	upper, work := filepath.Join(base, "upper"), filepath.Join(base, "work")
 	for _, dir := range []string{upper, work} {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -139,10 +143,10 @@ func mountEtc(context.Context) error {
 	mounts := []mount.Mount{{Source: "etc", Target: "/etc", Type: "overlay", Flags: noSuid | noDev,
 		Data: fmt.Sprintf("lowerdir=/etc,upperdir=%s,workdir=%s", upper, work)}}
 	for _, dir := range lastingEtc {
-		if err := os.MkdirAll("/var/lib/cairn"+dir, 0o755); err != nil {
+		if err := os.MkdirAll(layout.StateDir+dir, 0o755); err != nil {
 			return fmt.Errorf("etc: %w", err)
 		}
-		mounts = append(mounts, mount.Mount{Source: "/var/lib/cairn" + dir, Target: dir, Flags: unix.MS_BIND})
+		mounts = append(mounts, mount.Mount{Source: layout.StateDir + dir, Target: dir, Flags: unix.MS_BIND})
 	}
 	if err := mount.ApplyAll("/", mounts); err != nil {
 		return err

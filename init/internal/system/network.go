@@ -16,10 +16,11 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // leaseDir keeps the last DHCP leases for a boot without a DHCP server.
-const leaseDir = "/var/lib/cairn/network"
+const leaseDir = layout.StateDir + "/network"
 
 // keeper is the running network. A nil *keeper has not been started.
 type keeper struct {
@@ -102,7 +103,7 @@ func (m *machine) loadFirewall(ctx context.Context) error {
 	if member, err := membership.Load(membership.Path); err == nil {
 		rules.Services = member.Settings.ServiceCIDRs
 	}
-	const file = "/run/cairn/firewall.nft"
+	const file = layout.RunDir + "/firewall.nft"
 	err := os.WriteFile(file, []byte(rules.String()), 0o644)
 	if err == nil {
 		err = m.commands.run(ctx, "/usr/sbin/nft", "-f", file)

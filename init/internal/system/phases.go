@@ -15,6 +15,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/provision"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/kmsg"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
@@ -205,7 +206,7 @@ func keepArguments(m *machine) error {
 	if err != nil {
 		return err
 	}
-	restart, err := bootloader.New(bootloader.Dir{Path: bootloader.Mount}).KeepArguments(m.config.Cairn.KernelArgs, string(running))
+	restart, err := bootloader.New(bootloader.Dir{Path: layout.SystemMount}).KeepArguments(m.config.Cairn.KernelArgs, string(running))
 	if err != nil {
 		return fmt.Errorf("cairn.kernel_args: %w", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 )
 
@@ -93,7 +94,7 @@ func (m *machine) restoreSeed(ctx context.Context) error {
 	}
 	m.generation.Idle = status.IdleRestore
 	m.log.Printf("RESTORE: reading %s", partition.SeedBackup)
-	err := m.commands.run(ctx, "/usr/bin/cairnctl", "restore", "--from-seed",
+	err := m.commands.run(ctx, layout.Cairnctl, "restore", "--from-seed",
 		"--key-file", filepath.Join(sources.SeedRoot("/"), partition.SeedBackupKey), filepath.Join(sources.SeedRoot("/"), partition.SeedBackup))
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
@@ -65,11 +66,7 @@ const startFirst = 500
 // store still runs its pods. Inside, its heavy parts wait for the first server that answers. So they don't start at
 // the same time as the only server's apiserver.
 func services(total int64, ssh bool, datastore config.DatastoreKind, role string) []supervise.Service {
-	const (
-		conf = sources.Effective
-		// The store's socket for cairnctl: storeapi.Socket. That package uses HTTP, which init must not link.
-		storeAdmin = "/run/cairn/store-admin.sock"
-	)
+	const conf = sources.Effective
 	table := []supervise.Service{
 		{
 			// On a witness it keeps running and renews the store's certificate. Elsewhere other processes do that,
@@ -78,7 +75,7 @@ func services(total int64, ssh bool, datastore config.DatastoreKind, role string
 			ReadyTimeout: forever, OOMScore: -955, MemoryLimit: memory{4, 32 * mib, 128 * mib}.of(total), GOGC: 30,
 		},
 		{
-			Name: "store", Argv: []string{"/usr/bin/cairn-store", "--config", conf, "--admin-socket", storeAdmin}, Notify: true, After: []string{"join"},
+			Name: "store", Argv: []string{layout.CairnStore, "--config", conf, "--admin-socket", layout.StoreAdminSocket}, Notify: true, After: []string{"join"},
 			// One arena: glibc's default of eight per core costs tens of megabytes in dqlite. A fixed threshold:
 			// otherwise glibc raises it with each large block that is freed, and keeps more memory.
 			Env: []string{"MALLOC_ARENA_MAX=1", "MALLOC_MMAP_THRESHOLD_=65536"}, ReadyTimeout: othersTimeout,
@@ -216,7 +213,7 @@ func (m *machine) startServices(ctx context.Context) error {
 		m.log.Print(err)
 	}
 	s, err := supervise.New(supervise.Options{
-		Reaper: m.commands.reaper, Cgroup: tree, LogDir: logfile.Dir, NotifyDir: "/run/cairn/notify",
+		Reaper: m.commands.reaper, Cgroup: tree, LogDir: logfile.Dir, NotifyDir: layout.NotifyDir,
 		Env: m.commands.env, Logf: m.log.Printf, Since: m.opt.Since, OnChange: m.serviceChanged,
 	}, table)
 	if err != nil {

@@ -18,12 +18,10 @@ import (
 
 	"github.com/cairn-os/cairn/init/internal/guard"
 	"github.com/cairn-os/cairn/pkg/boot/sequence"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 )
-
-// nodeSocket is where the node's process listens for a shutdown: logind.Socket. That package links what init must not.
-const nodeSocket = "/run/cairn/node/logind.sock"
 
 const (
 	// answerTime is how long the node may take to say how long its pods need, and how much later than that it may be.
@@ -109,7 +107,7 @@ func (m *machine) endPods(ctx context.Context) error {
 	if m.data.errors.failed.Load() {
 		return nil // they cannot write any more
 	}
-	conn, err := net.DialTimeout("unix", nodeSocket, answerTime)
+	conn, err := net.DialTimeout("unix", layout.LogindSocket, answerTime)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil // no kubelet has run
 	}

@@ -13,12 +13,13 @@ import (
 	"github.com/cairn-os/cairn/init/internal/guard"
 	"github.com/cairn-os/cairn/pkg/boot/network"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
 	supplicant       = "/usr/sbin/wpa_supplicant"
-	supplicantConfig = "/run/cairn/wpa_supplicant.conf"
+	supplicantConfig = layout.RunDir + "/wpa_supplicant.conf"
 	// radioTimeout is how long a radio may take to appear: its driver loads firmware first.
 	radioTimeout = 15 * time.Second
 )

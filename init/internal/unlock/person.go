@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -86,7 +87,7 @@ func (u Unlocker) watchDrives(ctx context.Context, offers chan<- offer) error {
 
 // keysOnDrive returns the recovery keys on a device. It has none unless it holds a file system that Windows and macOS write.
 func keysOnDrive(device string) (keys []string, err error) {
-	const dir = "/run/cairn/recovery-drive"
+	const dir = layout.RunDir + "/recovery-drive"
 	for _, kind := range []string{"vfat", "exfat"} {
 		m := mount.Mount{Source: device, Target: dir, Type: kind, Flags: unix.MS_RDONLY | unix.MS_SILENT | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC}
 		if m.Apply("/") != nil {

@@ -14,12 +14,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/network"
 	"github.com/cairn-os/cairn/pkg/boot/tang"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
 	// resolvConf takes the place of /etc/resolv.conf, which cannot be written yet.
-	resolvConf = "/run/cairn/unlock-resolv.conf"
+	resolvConf = layout.RunDir + "/unlock-resolv.conf"
 	// tangPause is the time between two rounds of requests.
 	tangPause = 3 * time.Second
 )

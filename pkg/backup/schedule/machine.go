@@ -14,13 +14,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 const (
-	recordPath  = "/var/lib/cairn/node/backup.json"
-	failurePath = "/run/cairn/backup-failure.json"
-	lockPath    = "/run/cairn/backup-send.lock"
+	recordPath  = layout.NodeDir + "/backup.json"
+	failurePath = layout.RunDir + "/backup-failure.json"
+	lockPath    = layout.RunDir + "/backup-send.lock"
 
 	// overdueAfter leaves room for a machine that is off at night, and for a slow uplink. Failures are reported at once.
 	overdueAfter = 24 * time.Hour

@@ -3,19 +3,14 @@ package stage
 import (
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
-)
-
-const (
-	apiPort   = "6443"
-	storePort = "2380"
 )
 
 // Request is what the owner asks for.
@@ -92,7 +87,7 @@ func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 	case r.Join != "":
 		c.Membership = &membership.Membership{
 			Role: membership.Server, Node: m.Name, Settings: b.Membership.Settings,
-			Servers: []string{net.JoinHostPort(r.Join, apiPort)}, StorePeers: []string{net.JoinHostPort(r.Join, storePort)},
+			Servers: []string{layout.Address(r.Join, layout.APIPort)}, StorePeers: []string{layout.Address(r.Join, layout.StorePort)},
 		}
 	case isNew && isMaker:
 		c.Membership = b.Membership // by the old name and identity in it, the cluster moves the old Node's volumes here
@@ -160,7 +155,7 @@ func (c *Choice) note(v backup.Volume, why string) {
 	c.Notes = append(c.Notes, fmt.Sprintf("the claim %s is not restored: %s", v, why))
 }
 
-// paths returns what the restore replaces below restore.StateDir.
+// paths returns what the restore replaces below layout.StateDir.
 func (c Choice) paths() []string {
 	var paths []string
 	add := func(when bool, more ...string) {

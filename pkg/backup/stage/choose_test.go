@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/backup"
-	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 func must(t *testing.T, err error) {
@@ -149,7 +149,7 @@ func TestConfig(t *testing.T) {
 	if _, err := Config(&backup.Reader{Config: []byte("cairn: {newer_key: 1}")}, nil); err == nil {
 		t.Error("Config() takes a key that this release does not know")
 	}
-	if want := restore.StateDir + "/" + configFile; sources.Restored != want {
+	if want := layout.StateDir + "/" + configFile; sources.Restored != want {
 		t.Errorf("init reads %s, and a restore writes %s", sources.Restored, want)
 	}
 }

@@ -4,8 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"net"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // probeTimeout is how long a server on the same network may take for a TLS handshake.
@@ -19,7 +20,7 @@ func Probe(ctx context.Context, ca *x509.Certificate, host string) error {
 		InsecureSkipVerify: true, // VerifyConnection does it, without the clock: a blank board has no right time
 		VerifyConnection:   func(s tls.ConnectionState) error { return signedBy(ca, s.PeerCertificates) },
 	}}
-	conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, apiPort))
+	conn, err := dialer.DialContext(ctx, "tcp", layout.Address(host, layout.APIPort))
 	if err != nil {
 		return err
 	}

@@ -18,9 +18,10 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
 	"github.com/cairn-os/cairn/pkg/boot/restore"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
-// Paths below restore.StateDir.
+// Paths below layout.StateDir.
 const (
 	storeDir       = "store"
 	membershipFile = "node/membership.json"
@@ -96,7 +97,7 @@ func (s Stager) checkRoom(h backup.Header) error {
 		disks[st.Fsid] = disk{dir, disks[st.Fsid].need + need, int64(st.Bavail) * int64(st.Bsize)}
 		return nil
 	}
-	err := add(restore.StateDir, storeCopies*h.StoreBytes)
+	err := add(layout.StateDir, storeCopies*h.StoreBytes)
 	for _, v := range s.Choice.Volumes {
 		err = errors.Join(err, add(filepath.Dir(v.Path), v.UsedBytes))
 	}

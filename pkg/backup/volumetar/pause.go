@@ -16,10 +16,11 @@ import (
 	"syscall"
 
 	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // runcRoot is where containerd's shim has runc keep the state of Kubernetes' containers.
-const runcRoot = "/run/containerd/runc/k8s.io"
+const runcRoot = layout.ContainerdRunDir + "/runc/k8s.io"
 
 // guardScript resumes the containers in its arguments once its input ends. That also happens when the backup is killed.
 const guardScript = `trap '' HUP INT TERM; read -r _; for id; do runc --root ` + runcRoot + ` resume "$id"; done`

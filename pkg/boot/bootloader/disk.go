@@ -15,9 +15,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
-// Mount is where init mounts CAIRN_SYS, read-only.
-const Mount = "/run/cairn/sys"
-
 // Files on CAIRN_SYS; package bootargs has three more. Each is one sector long and is only ever overwritten in
 // place: a rename or a truncation would also change the FAT and the folder, and a
 // power cut between those writes could lose the file.

@@ -12,11 +12,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Path is the file that holds the time.
-const Path = "/var/lib/cairn/clock"
+const Path = layout.StateDir + "/clock"
 
 // Read returns the time in the file at path. If there is none yet, the error wraps fs.ErrNotExist.
 func Read(path string) (time.Time, error) {

@@ -12,11 +12,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Kept is the folder to which init moves the records.
-const Kept = "/var/lib/cairn/crash"
+const Kept = layout.StateDir + "/crash"
 
 // maxKept is how many records Move keeps. With maxText that is half a megabyte at most.
 const maxKept = 16

@@ -14,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/tpm"
@@ -85,7 +86,7 @@ func MeasureSlot(disk string, s slot.Slot) (_ measured.Release, err error) {
 	if err != nil {
 		return measured.Release{}, err
 	}
-	const dir = "/run/cairn/measured-slot"
+	const dir = layout.RunDir + "/measured-slot"
 	m := mount.Mount{Source: boot.Path(), Target: dir, Type: "vfat", Flags: unix.MS_RDONLY | unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC}
 	if err := m.Apply("/"); err != nil {
 		return measured.Release{}, fmt.Errorf("measure slot %s: %w", s, err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
@@ -21,7 +22,7 @@ import (
 )
 
 // Dir is the folder of the State on a running machine. A factory reset keeps it.
-const Dir = "/var/lib/cairn/encryption"
+const Dir = layout.StateDir + "/encryption"
 
 const stateFile = "state.json"
 
@@ -40,7 +41,7 @@ type Volume struct {
 // NewVolume returns the volume on the partition at device, for the machine that has started from its disk.
 func NewVolume(device string, tools luks.Tools) Volume {
 	return Volume{
-		Device: device, System: bootloader.Dir{Path: bootloader.Mount}, Dir: Dir, Tools: tools,
+		Device: device, System: bootloader.Dir{Path: layout.SystemMount}, Dir: Dir, Tools: tools,
 		OpenTPM: func() (*tpm.TPM, error) { return tpm.Open(tpm.Path) },
 	}
 }

@@ -5,12 +5,11 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Ports that more than this list names.
 const (
-	APIPort           = 6443
-	StorePort         = 2380
 	KubeletHealthPort = 10248 // on the loopback address alone
 	KubeletPort       = 10250
 	VXLANPort         = 8472
@@ -46,9 +45,9 @@ func MachinePorts() []Port {
 		{22, 22, "ssh uses"},
 		{DHCPPort, TFTPPort, "DHCP and netboot use"},
 		{546, 546, "DHCPv6 uses"},
-		{StorePort, StorePort, "the cluster's store uses"},
+		{layout.StorePort, layout.StorePort, "the cluster's store uses"},
 		{PXEPort, PXEPort, "netboot uses"},
-		{APIPort, APIPort + 1, "the Kubernetes API uses"}, // the second one is pkg/cluster/balancer's
+		{layout.APIPort, layout.BalancerPort, "the Kubernetes API uses"},
 		{NetbootPort, MirrorPort, "netboot and shared downloads use"},
 		{DNSMetricsPort, DNSMetricsPort, "the cluster's DNS uses"},
 		{VXLANPort, VXLANPort, "the pod network uses"},
@@ -67,10 +66,10 @@ func ReservedPorts() []Port {
 func publicPorts(role membership.Role) []string {
 	ports := []string{"tcp/22"}
 	if role != membership.Agent {
-		ports = append(ports, fmt.Sprint("tcp/", StorePort)) // it wants certificates of both sides
+		ports = append(ports, fmt.Sprint("tcp/", layout.StorePort)) // it wants certificates of both sides
 	}
 	if role == membership.Server {
-		ports = append(ports, fmt.Sprintf("tcp/%d", APIPort))
+		ports = append(ports, fmt.Sprintf("tcp/%d", layout.APIPort))
 	}
 	if role != membership.Witness {
 		// Kubernetes listens on a NodePort itself where a load balancer asks for a Service's health.

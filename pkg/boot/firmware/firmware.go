@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
@@ -59,7 +60,7 @@ func Open(root string) (*Card, error) {
 	if board, _ := os.ReadFile(filepath.Join(root, model)); !strings.HasPrefix(string(board), "Raspberry Pi") {
 		return nil, errors.New("this machine is not a Raspberry Pi: its firmware comes from its maker")
 	}
-	c := &Card{disk: bootloader.Dir{Path: filepath.Join(root, bootloader.Mount)}, source: filepath.Join(root, Dir)}
+	c := &Card{disk: bootloader.Dir{Path: filepath.Join(root, layout.SystemMount)}, source: filepath.Join(root, Dir)}
 	config, err := os.ReadFile(filepath.Join(c.disk.Path, "config.txt"))
 	if err != nil {
 		return nil, err

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/cairn-os/cairn/pkg/boot/bootloader"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // pi is the root directory of a machine.
@@ -19,8 +19,8 @@ type pi struct {
 func newPi(t *testing.T) pi {
 	p := pi{t, t.TempDir()}
 	p.put(model, "Raspberry Pi 4 Model B")
-	p.put(bootloader.Mount+"/config.txt", Choice+"dtoverlay=mine\n")
-	p.firmware(bootloader.Mount, "0000000")
+	p.put(layout.SystemMount+"/config.txt", Choice+"dtoverlay=mine\n")
+	p.firmware(layout.SystemMount, "0000000")
 	return p
 }
 
@@ -36,7 +36,7 @@ func (p pi) put(path, text string) {
 }
 
 func (p pi) read(name string) string {
-	text, err := os.ReadFile(filepath.Join(p.root, bootloader.Mount, name))
+	text, err := os.ReadFile(filepath.Join(p.root, layout.SystemMount, name))
 	p.must(err)
 	return string(text)
 }
@@ -99,7 +99,7 @@ func TestHalfAnUpdate(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
-	for file, want := range map[string]string{model: "not a Raspberry Pi", bootloader.Mount + "/config.txt": "were changed"} {
+	for file, want := range map[string]string{model: "not a Raspberry Pi", layout.SystemMount + "/config.txt": "were changed"} {
 		p := newPi(t)
 		p.put(file, "other")
 		if _, err := Open(p.root); err == nil || !strings.Contains(err.Error(), want) {

@@ -15,10 +15,11 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Path is init's control socket.
-const Path = "/run/cairn/init.sock"
+const Path = layout.RunDir + "/init.sock"
 
 // Verb is what a request asks for.
 type Verb string

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
@@ -82,7 +83,7 @@ func (s *System) checkEncryption(d Disk, action Action, o Options) error {
 // Unlock returns the key of d's encrypted data, for Options.Key. It tries recoveryKeys, and those in the recovery files on the
 // running system's CAIRN_SYS. The error wraps ErrNeedsKey if there is none, and encryption.ErrWrongKey if none is right.
 func (s *System) Unlock(ctx context.Context, d Disk, recoveryKeys ...string) (key []byte, err error) {
-	own, problem := encryption.RecoveryKeysIn(bootloader.Mount)
+	own, problem := encryption.RecoveryKeysIn(layout.SystemMount)
 	err = withSystem(d, unix.MS_RDONLY, func(dir string) error {
 		v, err := d.volume(dir)
 		if err != nil {

@@ -28,6 +28,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
@@ -59,7 +60,7 @@ func Running() (*System, error) {
 	if err != nil || name == "" {
 		return nil, errors.New("this system was not started from a disk; write the image to a USB drive, and start the machine from that")
 	}
-	state, err := bootloader.New(bootloader.Dir{Path: bootloader.Mount}).Read()
+	state, err := bootloader.New(bootloader.Dir{Path: layout.SystemMount}).Read()
 	if err != nil {
 		return nil, err
 	}
@@ -75,14 +76,14 @@ func Running() (*System, error) {
 		return nil, err
 	}
 	s := &System{disk: disk, slot: slot.Slot(name), root: fmt.Sprintf("/dev/dm-%d", unix.Minor(root.Dev)), table: partition.Table(has(own, partition.BIOS))}
-	s.takeovers, s.backup = takeoverDir, exists(filepath.Join(bootloader.Mount, partition.SeedBackup))
+	s.takeovers, s.backup = takeoverDir, exists(filepath.Join(layout.SystemMount, partition.SeedBackup))
 	if seeds := sources.Seeds(sources.SeedRoot("/")); len(seeds) > 0 {
 		if s.seed, err = os.ReadFile(seeds[0]); err != nil {
 			return nil, err
 		}
 	}
 	s.asksForEncryption = asksForEncryption(s.seed) || config.Salvage([]config.Source{config.CommandLine(line)}).Cairn.Encryption.Wanted()
-	keys, _ := encryption.RecoveryKeysIn(bootloader.Mount) // Unlock reports files without one
+	keys, _ := encryption.RecoveryKeysIn(layout.SystemMount) // Unlock reports files without one
 	s.recoveryKeys = len(keys) > 0
 	id, _ := os.ReadFile("/etc/machine-id") // without it two USB drives count as one
 	if live.Is(disk) {                      // it has another at each start
@@ -296,7 +297,7 @@ func (s *System) MakeDataDisk(ctx context.Context, d Disk, o Options) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, w.close()) }()
-	content, err := os.MkdirTemp("/run/cairn", "install-")
+	content, err := os.MkdirTemp(layout.RunDir, "install-")
 	if err != nil {
 		return err
 	}
@@ -321,7 +322,7 @@ func withSystem(d Disk, flags uintptr, use func(dir string) error) error {
 
 // withMounted mounts a file system while use runs. Only root can reach it.
 func withMounted(device, kind string, flags uintptr, use func(dir string) error) error {
-	private, err := os.MkdirTemp("/run/cairn", "install-")
+	private, err := os.MkdirTemp(layout.RunDir, "install-")
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/filetree"
 )
@@ -27,7 +28,7 @@ import (
 // k3OS has its data where Cairn's slots go. So a takeover first builds the machine's new /var on the USB drive, in a folder below
 // takeoverDir. It erases the disk only when that copy is complete, and after a power cut it continues with the copy.
 const (
-	takeoverDir = "/var/lib/cairn/takeover"
+	takeoverDir = layout.StateDir + "/takeover"
 	// Backup is where the USB drive keeps the copy after a takeover, until the next one.
 	Backup = takeoverDir + "/last"
 )
@@ -216,7 +217,7 @@ func (t takeover) objects(ctx context.Context) error {
 	if err := copyTree(ctx, scratch, db, "k3s's database", t.progress); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, "/usr/bin/cairn-store", "import-k3s", "--from", scratch+"/state.db", "--dir", t.to+"/lib/cairn/store").CombinedOutput()
+	out, err := exec.CommandContext(ctx, layout.CairnStore, "import-k3s", "--from", scratch+"/state.db", "--dir", t.to+"/lib/cairn/store").CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("%w: %s", err, bytes.TrimSpace(out))
 	}

@@ -12,6 +12,8 @@
 // system. Init makes one only to encrypt an unused partition: see ../encryption/DESIGN.md.
 package partition
 
+import "github.com/cairn-os/cairn/pkg/layout"
+
 // GPT names.
 const (
 	System = "CAIRN_SYS"    // GRUB and its state, FAT32
@@ -25,7 +27,7 @@ const (
 
 // Files is where a container with slots has its partitions, as files with the partitions' names. The program that
 // starts the container makes them.
-const Files = "/run/cairn/disk"
+const Files = layout.RunDir + "/disk"
 
 // LiveData is the label of a file system on a whole disk, where a diskless machine keeps its data.
 const LiveData = "CAIRN_LIVE"
@@ -44,7 +46,7 @@ const (
 const SeedImages = "seed/images"
 
 // DataImages is the directory on the data partition whose container images a machine imports.
-const DataImages = "/var/lib/cairn/images"
+const DataImages = layout.StateDir + "/images"
 
 // Partition numbers. images/grub.cfg names the first three.
 const (

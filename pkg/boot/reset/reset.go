@@ -21,11 +21,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Marker is the file that asks for a reset.
-const Marker = "/var/lib/cairn/reset"
+const Marker = layout.StateDir + "/reset"
 
 // ErrMarker says that the marker holds no valid Request. Nothing was removed.
 var ErrMarker = errors.New("the request for a factory reset cannot be read")

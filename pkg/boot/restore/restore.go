@@ -17,16 +17,15 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 const (
-	// StateDir holds all that a machine keeps.
-	StateDir = "/var/lib/cairn"
-	// Dir holds the Plan, and the staged files at their paths below StateDir.
-	Dir = StateDir + "/restore"
+	// Dir holds the Plan, and the staged files at their paths below layout.StateDir.
+	Dir = layout.StateDir + "/restore"
 	// ReplacedDir has a directory for each restore, with the files that it replaced.
-	ReplacedDir = StateDir + "/replaced"
+	ReplacedDir = layout.StateDir + "/replaced"
 
 	planFile = Dir + "/plan.json"
 )
@@ -36,7 +35,7 @@ type Plan struct {
 	// Ready says that all files are staged, checked and on the disk. A boot removes the files of a plan that is not.
 	Ready bool      `json:"ready"`
 	Time  time.Time `json:"time"`
-	// Paths are files and directories, relative to both Dir and StateDir.
+	// Paths are files and directories, relative to both Dir and layout.StateDir.
 	Paths []string `json:"paths"`
 	// Volumes are the directories of volumes. Each is staged at StagedVolume.
 	Volumes []string `json:"volumes"`
@@ -88,7 +87,7 @@ func (p Plan) PlaceFiles(root string) error {
 		return nil
 	}
 	for _, path := range p.Paths {
-		staged, place := filepath.Join(root, Dir, path), filepath.Join(root, StateDir, path)
+		staged, place := filepath.Join(root, Dir, path), filepath.Join(root, layout.StateDir, path)
 		if !exists(staged) {
 			continue
 		}

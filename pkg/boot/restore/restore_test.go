@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
-const volume = StateDir + "/storage/pvc-1_shop_db"
+const volume = layout.StateDir + "/storage/pvc-1_shop_db"
 
 func must(t *testing.T, err error) {
 	t.Helper()
@@ -25,7 +27,7 @@ func must(t *testing.T, err error) {
 func staged(t *testing.T, ready bool) (root string, p Plan) {
 	root = t.TempDir()
 	for file, content := range map[string]string{
-		StateDir + "/store/db": "old store", StateDir + "/server/key": "old key", StateDir + "/hostname": "own", volume + "/rows": "old rows",
+		layout.StateDir + "/store/db": "old store", layout.StateDir + "/server/key": "old key", layout.StateDir + "/hostname": "own", volume + "/rows": "old rows",
 		Dir + "/store/db": "new store", Dir + "/server/key": "new key", Dir + "/config/restored.yaml": "new config", Dir + "/store.db": "snapshot",
 		StagedVolume(volume) + "/rows": "new rows",
 	} {
@@ -46,14 +48,14 @@ func boot(t *testing.T, root string) {
 	must(t, p.Remove(root))
 }
 
-// files lists the contents of all files, each with its directory below StateDir.
+// files lists the contents of all files, each with its directory below layout.StateDir.
 func files(t *testing.T, root string) (all []string) {
 	must(t, filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
 		data, err := os.ReadFile(file)
-		place, _, _ := strings.Cut(strings.TrimPrefix(file, root+StateDir+"/"), "/")
+		place, _, _ := strings.Cut(strings.TrimPrefix(file, root+layout.StateDir+"/"), "/")
 		if strings.Contains(file, "/.") {
 			place = "hidden"
 		}
@@ -72,10 +74,10 @@ func TestPowerCuts(t *testing.T) {
 	}
 	_, p := staged(t, true)
 	renames := [][2]string{
-		{StateDir + "/store", p.Replaced() + "/store"}, {Dir + "/store", StateDir + "/store"},
-		{Dir + "/config/restored.yaml", StateDir + "/config/restored.yaml"},
-		{StateDir + "/server", p.Replaced() + "/server"}, {Dir + "/server", StateDir + "/server"},
-		{volume, StateDir + "/storage/.trash/1"}, {StagedVolume(volume), volume},
+		{layout.StateDir + "/store", p.Replaced() + "/store"}, {Dir + "/store", layout.StateDir + "/store"},
+		{Dir + "/config/restored.yaml", layout.StateDir + "/config/restored.yaml"},
+		{layout.StateDir + "/server", p.Replaced() + "/server"}, {Dir + "/server", layout.StateDir + "/server"},
+		{volume, layout.StateDir + "/storage/.trash/1"}, {StagedVolume(volume), volume},
 	}
 	for done := range len(renames) + 1 {
 		root, _ := staged(t, true)
@@ -100,7 +102,7 @@ func TestCutWhileStaging(t *testing.T) {
 
 func TestDiskNotMounted(t *testing.T) {
 	root, p := staged(t, true)
-	must(t, os.RemoveAll(root+StateDir+"/storage"))
+	must(t, os.RemoveAll(root+layout.StateDir+"/storage"))
 	if err := p.PlaceVolumes(root); err == nil || !strings.Contains(err.Error(), "not mounted") {
 		t.Errorf("PlaceVolumes() = %v; want an error about the disk", err)
 	}

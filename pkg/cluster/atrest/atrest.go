@@ -14,10 +14,12 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	"golang.org/x/crypto/nacl/secretbox"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Path is where a server keeps its EncryptionConfiguration.
-const Path = "/var/lib/cairn/server/encryption.yaml"
+const Path = layout.ServerDir + "/encryption.yaml"
 
 const (
 	secretsPrefix   = "/registry/secrets/"

@@ -39,15 +39,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
-// DefaultListen is where a node's clients find their apiserver.
-const DefaultListen = "127.0.0.1:6444"
-
 // Options describe a balancer. Addresses of servers are host:port.
 type Options struct {
-	// Listen is an IPv4 loopback address; empty means DefaultListen. The balancer also serves the same port of ::1 if the
+	// Listen is an IPv4 loopback address; empty means layout.OwnBalancer. The balancer also serves the same port of ::1 if the
 	// machine has IPv6.
 	Listen string
 	// File keeps the list of servers between starts. Its directory must exist.
@@ -105,7 +103,7 @@ func New(o Options) (*Balancer, error) {
 
 func newBalancer(o Options, t timing, n network) (*Balancer, error) {
 	if o.Listen == "" {
-		o.Listen = DefaultListen
+		o.Listen = layout.OwnBalancer()
 	}
 	if o.Prefer != "" {
 		if err := membership.CheckAddress(o.Prefer); err != nil {

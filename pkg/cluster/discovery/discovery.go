@@ -21,6 +21,8 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 	"golang.org/x/net/ipv4"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 const (
@@ -28,13 +30,11 @@ const (
 	Service = "_cairn._tcp"
 	// Port is that of multicast DNS.
 	Port = 5353
-	// APIPort is where a server answers.
-	APIPort = "6443"
 	// OutsideGroup is the group of the interfaces that lead out of the machine: firewall.Outside.
 	OutsideGroup = 88
 	// HintFile has a host on each line where the owner says that a server is. It lasts until the next boot: by then the machine has
 	// saved the addresses of its servers.
-	HintFile = "/run/cairn/server-hints"
+	HintFile = layout.RunDir + "/server-hints"
 
 	// answerTime is how long a query waits for answers.
 	answerTime = time.Second
@@ -46,14 +46,14 @@ var group = &net.UDPAddr{IP: net.IPv4(224, 0, 0, 251), Port: Port}
 
 // Find returns host:port for each host that the owner has named, and for each that answers as a server or witness of any cluster. It
 // takes a second, and sends one packet on each network. It finds only IPv4 addresses.
-func Find(ctx context.Context, port string) []string {
+func Find(ctx context.Context, port int) []string {
 	hints, _ := os.ReadFile(HintFile) // there are none, usually
 	hosts := strings.Fields(string(hints))
 	for _, a := range ask(ctx, Service+".local.", dnsmessage.TypePTR) {
 		hosts = append(hosts, a.String())
 	}
 	for i, host := range hosts {
-		hosts[i] = net.JoinHostPort(host, port)
+		hosts[i] = layout.Address(host, port)
 	}
 	return hosts
 }

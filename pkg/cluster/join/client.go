@@ -19,12 +19,12 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/discovery"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 const (
 	dialTimeout    = 5 * time.Second
 	requestTimeout = 30 * time.Second
-	defaultPort    = "6443"
 	// serverName is in the certificate of every apiserver. The address that a machine uses may not be: behind NAT or a
 	// balancer, the servers do not know it.
 	serverName = "kubernetes"
@@ -40,7 +40,7 @@ type remote struct {
 func hostPort(u *url.URL) string {
 	port := u.Port()
 	if port == "" {
-		port = defaultPort
+		port = strconv.Itoa(layout.APIPort)
 	}
 	return net.JoinHostPort(u.Hostname(), port)
 }

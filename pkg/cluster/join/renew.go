@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/discovery"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Renewer gets certificates for an agent or a witness. The machine's identity is enough, without a token: its certificates
@@ -115,7 +116,7 @@ func withDiscovered(ctx context.Context, known []string) iter.Seq[string] {
 				return
 			}
 		}
-		found := slices.DeleteFunc(discovery.Find(ctx, discovery.APIPort), func(a string) bool { return slices.Contains(known, a) })
+		found := slices.DeleteFunc(discovery.Find(ctx, layout.APIPort), func(a string) bool { return slices.Contains(known, a) })
 		for _, address := range found[:min(len(found), maxDiscovered)] {
 			if !yield(address) {
 				return

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // dialTimeout is how long one server may take for its TLS handshake. One that hangs still accepts connections.
@@ -31,7 +32,7 @@ type Direct struct {
 func (d Direct) Access() (Client, error) {
 	pair := d.User + ".pem"
 	// The certificate of every API server is valid for the balancer's address.
-	e, err := newEndpoint(cluster{Server: "https://" + balancer.DefaultListen, CA: "server-ca.crt"}, user{Cert: pair, Key: pair}, d.TLSDir)
+	e, err := newEndpoint(cluster{Server: "https://" + layout.OwnBalancer(), CA: "server-ca.crt"}, user{Cert: pair, Key: pair}, d.TLSDir)
 	if err != nil {
 		return Client{}, err
 	}

@@ -15,11 +15,12 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Path is where a machine keeps its membership.
-const Path = "/var/lib/cairn/node/membership.json"
+const Path = layout.NodeDir + "/membership.json"
 
 // maxSize bounds the file, in bytes. A cluster of hundreds of servers would not fill it.
 const maxSize = 64 << 10

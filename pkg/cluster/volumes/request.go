@@ -6,10 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"net"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Socket is where the process node takes one Request on each connection, and gives one Answer. Both are JSON.
-const Socket = "/run/cairn/volumes.sock"
+const Socket = layout.RunDir + "/volumes.sock"
 
 // The verbs of a Request. They are the subcommands of cairnctl volumes.
 const (

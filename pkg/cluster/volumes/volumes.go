@@ -12,14 +12,15 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 const (
 	// Dir holds a node's volumes, unless their class has the parameter nodePath.
-	Dir = "/var/lib/cairn/storage"
+	Dir = layout.VolumesDir
 	// ListPath is where the process node keeps the List.
-	ListPath = "/var/lib/cairn/node/volumes.json"
+	ListPath = layout.NodeDir + "/volumes.json"
 	// BackupAnnotation puts a claim's files into backups if its value is "true".
 	BackupAnnotation = "cairn-os.io/backup"
 )

@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/nodes"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/rollout"
@@ -44,7 +45,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 		o.Etcd = control.Etcd{Servers: servers, CAFile: store.CAFile, CertFile: store.CertFile, KeyFile: store.KeyFile}
 	}
 	var err error
-	if o.Identity, err = join.Identity(stateDir); err != nil {
+	if o.Identity, err = join.Identity(layout.StateDir); err != nil {
 		return o, err
 	}
 	if m.Founded {

@@ -25,6 +25,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/addons/dns"
 	"github.com/cairn-os/cairn/pkg/kube/containerd"
 	"github.com/cairn-os/cairn/pkg/kube/control"
@@ -35,9 +36,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
-
-// stateDir keeps what a machine remembers of its cluster.
-const stateDir = "/var/lib/cairn"
 
 // daemon is what the long-running parts have in common.
 type daemon struct {
@@ -55,7 +53,7 @@ type daemon struct {
 // runDaemon runs one of the long-running parts until SIGTERM or SIGINT.
 func runDaemon(log *slog.Logger, name string, args []string) error {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
-	path := flags.String("config", "/run/cairn/config.yaml", "effective configuration of the machine")
+	path := flags.String("config", sources.Effective, "effective configuration of the machine")
 	if err := flags.Parse(args); err != nil {
 		if errors.Is(err, flag.ErrHelp) {
 			return nil

@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodecert"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // addressPause is how often a machine without an address looks for one.
@@ -53,7 +54,7 @@ func (d *daemon) joiner(ctx context.Context) (join.Joiner, error) {
 	c := d.cfg.Cairn.Cluster
 	role := membership.RoleOf(membership.Path, membership.Role(d.cfg.EffectiveRole()))
 	o := join.Joiner{
-		Machine:   join.Machine{Role: role, Node: d.name, Dir: stateDir, Floor: d.floor, Life: c.Life(), Log: d.log},
+		Machine:   join.Machine{Role: role, Node: d.name, Dir: layout.StateDir, Floor: d.floor, Life: c.Life(), Log: d.log},
 		ServerURL: d.cfg.Cairn.ServerURL, Token: d.cfg.Cairn.Token, Addresses: addresses,
 		SANs:     slices.Concat(nodeaddress.Names(d.name), c.TLSSANs),
 		Settings: wantedSettings(d.cfg, role), Version: version.Get().GitVersion, Clock: newMachineClock(), Status: d.status,
@@ -93,7 +94,7 @@ func (d *daemon) obtainNode(ctx context.Context, bootstrap tls.Certificate, serv
 	var problems []error
 	for _, server := range servers {
 		_, err := nodecert.Ensure(ctx, nodecert.Options{
-			Node: d.name, Dir: agentTLS, Server: "https://" + server,
+			Node: d.name, Dir: layout.AgentTLSDir, Server: "https://" + server,
 			Addresses: func() ([]netip.Addr, error) {
 				all, err := d.addresses()
 				if err != nil {

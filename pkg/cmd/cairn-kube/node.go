@@ -11,6 +11,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -33,7 +34,7 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	}
 	o.Inherited, _ = cfg.Inherited().Marshal() // without it a successor gets only name and role
 	if m.Role == membership.Agent {
-		o.TLSDir = agentTLS
+		o.TLSDir = layout.AgentTLSDir
 	}
 	if m.Role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own {
 		o.StoreSocket = storeapi.Socket
@@ -41,9 +42,6 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	o.ClockFloor = d.floor
 	return o
 }
-
-// agentTLS is where an agent's certificates are; a server's node uses those of the control plane.
-const agentTLS = "/var/lib/cairn/node/tls"
 
 // labels are those of the configuration, and the zone's as the field calls it.
 func labels(cfg *config.Config) map[string]string {

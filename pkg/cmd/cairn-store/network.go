@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"net"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -21,15 +20,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 	"github.com/cairn-os/cairn/pkg/store/peer"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
-
-// peerPort is the port on which members of a store reach each other.
-const peerPort = "2380"
 
 // files are where the store finds what the machine knows of its cluster.
 type files struct {
@@ -59,7 +56,7 @@ func (f files) connect(c *cluster.Config, own config.Cluster) error {
 	}
 	pair := pki.PairFile(f.tls, pki.Store)
 	n := &cluster.Network{
-		Listen:      ":" + peerPort,
+		Listen:      layout.Address("", layout.StorePort),
 		Credentials: peer.Credentials{CA: pki.CertFile(f.tls, pki.StoreCA), Certificate: pair, Key: pair},
 		Own:         func() ([]string, error) { return advertised(own.NodeInterface, own.NodeIPs()) },
 	}
@@ -81,7 +78,7 @@ func (f files) connect(c *cluster.Config, own config.Cluster) error {
 		c.Begun = f.begun()
 	}
 	c.Peers = func() []string { return f.candidates(m) }
-	c.Discover = func(ctx context.Context) []string { return others(discovery.Find(ctx, peerPort), f.own()) }
+	c.Discover = func(ctx context.Context) []string { return others(discovery.Find(ctx, layout.StorePort), f.own()) }
 	c.Network, c.Name, c.Zone = n, m.Node, own.Zone
 	c.Witness = m.Role == membership.Witness
 	return nil
@@ -106,7 +103,7 @@ const maxAddresses = 16
 func endpoints(all []netip.Addr) []string {
 	var texts []string
 	for _, a := range all[:min(len(all), maxAddresses)] {
-		texts = append(texts, net.JoinHostPort(a.String(), peerPort))
+		texts = append(texts, layout.Address(a.String(), layout.StorePort))
 	}
 	return texts
 }

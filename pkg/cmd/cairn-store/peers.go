@@ -3,9 +3,11 @@ package main
 import (
 	"net"
 	"slices"
+	"strconv"
 
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // candidates returns the addresses at which members of the store of m's cluster may be: those that it joined by, and the store's
@@ -15,7 +17,7 @@ func (f files) candidates(m *membership.Membership) []string {
 	all := slices.Clone(m.StorePeers)
 	for _, server := range slices.Concat(m.Servers, []string{f.server}, f.balanced()) {
 		if host, _, err := net.SplitHostPort(server); err == nil && host != "" {
-			all = append(all, net.JoinHostPort(host, peerPort))
+			all = append(all, layout.Address(host, layout.StorePort))
 		}
 	}
 	return others(all, f.own())
@@ -26,7 +28,7 @@ func others(all, own []string) []string {
 	var kept []string
 	for _, address := range all {
 		host, port, err := net.SplitHostPort(address)
-		isOwn := port == peerPort && slices.Contains(own, host)
+		isOwn := port == strconv.Itoa(layout.StorePort) && slices.Contains(own, host)
 		if err != nil || isOwn || slices.Contains(kept, address) {
 			continue
 		}

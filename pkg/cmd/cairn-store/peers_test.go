@@ -86,8 +86,8 @@ func TestAdvertised(t *testing.T) {
 		t.Errorf("advertised %v, %v; want all of %v", got, err, all)
 	}
 	for _, address := range got {
-		if _, port, err := net.SplitHostPort(address); err != nil || port != peerPort {
-			t.Errorf("%s: %v; want port %s", address, err, peerPort)
+		if _, port, err := net.SplitHostPort(address); err != nil || port != "2380" {
+			t.Errorf("%s: %v; want port 2380", address, err)
 		}
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 )
 
@@ -26,9 +28,9 @@ Flags:
 // recoverStore makes this server the only member of a new store with its own data.
 func recoverStore(ctx context.Context, args []string, t terminal) (err error) {
 	flags := newFlags("recover", recoverUsage, t.err)
-	dir := flags.String("dir", defaultDir, "data directory")
+	dir := flags.String("dir", layout.StoreDir, "data directory")
 	dry := flags.Bool("dry-run", false, "print what the command would do, and change nothing")
-	conf := flags.String("config", defaultConfig, "the node's configuration")
+	conf := flags.String("config", sources.Effective, "the node's configuration")
 	yes := flags.Bool("yes", false, "do not ask for confirmation")
 	if err := parseAll(flags, args); err != nil {
 		return err

@@ -15,17 +15,11 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/atrest"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 	"github.com/cairn-os/cairn/pkg/store/peer"
 	"github.com/cairn-os/cairn/pkg/store/snapshot"
-	"github.com/cairn-os/cairn/pkg/store/storeapi"
-)
-
-// Where a node's store and configuration are.
-const (
-	defaultDir    = storeapi.Dir
-	defaultConfig = "/run/cairn/config.yaml"
-	defaultTLS    = "/var/lib/cairn/server/tls"
 )
 
 const restoreUsage = `usage: cairn-store restore --from FILE [--dir DIR] [--yes]
@@ -40,9 +34,9 @@ Flags:
 // restore replaces a server's data with a snapshot.
 func restore(ctx context.Context, args []string, t terminal) error {
 	flags := newFlags("restore", restoreUsage, t.err)
-	dir := flags.String("dir", defaultDir, "data directory")
+	dir := flags.String("dir", layout.StoreDir, "data directory")
 	from := flags.String("from", "", "snapshot to restore")
-	conf := flags.String("config", defaultConfig, "the node's configuration")
+	conf := flags.String("config", sources.Effective, "the node's configuration")
 	after := flags.Int64("after", 0, "a revision that clients may have seen; the store begins after it")
 	yes := flags.Bool("yes", false, "do not ask for confirmation")
 	if err := parseAll(flags, args); err != nil {

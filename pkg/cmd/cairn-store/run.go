@@ -15,6 +15,8 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 	"github.com/cairn-os/cairn/pkg/store/external"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
@@ -130,11 +132,11 @@ func parse(flags *flag.FlagSet, args []string) (c cluster.Config, debug bool, er
 	var n cluster.Network
 	var join, advertise string
 	host, _ := os.Hostname() // The flag overrides it.
-	flags.String("config", defaultConfig, "the node's configuration: cairn.datastore names a database to use instead")
+	flags.String("config", sources.Effective, "the node's configuration: cairn.datastore names a database to use instead")
 	flags.String("membership", membership.Path, "file with what the machine knows of its cluster; without --listen, the other members come from it")
-	flags.String("tls-dir", defaultTLS, "directory of the certificates of a cluster's member")
-	flags.StringVar(&c.Dir, "dir", defaultDir, "data directory")
-	flags.StringVar(&c.Socket, "socket", "/run/cairn/store.sock", "unix socket to serve on")
+	flags.String("tls-dir", layout.ServerTLSDir, "directory of the certificates of a cluster's member")
+	flags.StringVar(&c.Dir, "dir", layout.StoreDir, "data directory")
+	flags.StringVar(&c.Socket, "socket", layout.StoreSocket, "unix socket to serve on")
 	flags.StringVar(&c.AdminSocket, "admin-socket", "", "unix socket for the operator (on a node: "+storeapi.Socket+")")
 	flags.StringVar(&c.Name, "name", host, "name of this machine, unique in the cluster")
 	flags.StringVar(&n.Listen, "listen", "", "host:port to listen on for other members; without it, this member stays alone")

@@ -22,18 +22,18 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	clustervolumes "github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/filetree"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
 // backupLock is held during a backup, so that one does not resume the containers that another has paused.
-const backupLock = "/run/cairn/backup-write.lock"
+const backupLock = layout.RunDir + "/backup-write.lock"
 
 const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
 accounts, manifests, static charts, this machine's configuration, and its volumes whose claims have the annotation
@@ -93,7 +93,7 @@ func backupCommand(n node) *cobra.Command {
 			return r, write(out)
 		}
 		hostname, _ := os.Hostname() // it cannot fail on Linux
-		r.File = cmp.Or(file, filepath.Join(n.root, diskTemp, backup.FileName(hostname, time.Now())))
+		r.File = cmp.Or(file, filepath.Join(n.root, layout.TempDir, backup.FileName(hostname, time.Now())))
 		return r, createFile(r.File, write)
 	}, printBackup)
 }
@@ -147,7 +147,7 @@ func (n node) writeBackup(ctx context.Context, w io.Writer, to backup.Keys, prog
 		return backup.Summary{}, err
 	}
 	source.Volumes = func(ctx context.Context, w *tar.Writer) error {
-		capture := volumetar.Capture{Volumes: source.Header.Volumes, SpoolDir: filepath.Join(n.root, diskTemp), Pause: volumetar.PauseContainers}
+		capture := volumetar.Capture{Volumes: source.Header.Volumes, SpoolDir: filepath.Join(n.root, layout.TempDir), Pause: volumetar.PauseContainers}
 		paused, err := capture.Write(ctx, w)
 		if err == nil {
 			fmt.Fprintf(progress, "The containers that use the volumes were paused for %v.\n", paused.Round(10*time.Millisecond))
@@ -187,7 +187,7 @@ func (n node) backupSource(ctx context.Context) (s backup.Source, err error) {
 	if !s.Header.Cluster {
 		return s, checkAgentBackup(s.Header)
 	}
-	s.Dir = filepath.Join(n.root, restore.StateDir)
+	s.Dir = filepath.Join(n.root, layout.StateDir)
 	if s.Membership, err = m.Encode(); err != nil {
 		return s, err
 	}

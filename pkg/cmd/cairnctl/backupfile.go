@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // standardStream is the file name that stands for standard input or output.
@@ -46,7 +47,7 @@ func backupVerifyCommand() *cobra.Command {
 			return v, err
 		}
 		defer b.close()
-		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), diskTemp), "cairn-verify-")
+		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), layout.TempDir), "cairn-verify-")
 		if err != nil {
 			return v, err
 		}
@@ -258,6 +259,3 @@ func (m *meter) Write(p []byte) (int, error) {
 }
 
 func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
-
-// diskTemp is for temporary files that may be large: on a node, /tmp and root's home are in memory.
-const diskTemp = "/var/tmp"

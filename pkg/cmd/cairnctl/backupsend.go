@@ -16,11 +16,11 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/schedule"
 	"github.com/cairn-os/cairn/pkg/backup/target"
-	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 const sendLong = `Send a backup to the target of cairn.backup now, and then remove this machine's backups that exceed the retention.
@@ -38,8 +38,8 @@ func (n node) fetcher() fetcher {
 	if _, err := os.Stat(filepath.Join(n.root, sources.Effective)); err != nil {
 		return fetcher{} // a workstation
 	}
-	f := fetcher{dir: filepath.Join(n.root, diskTemp)} // /root and /tmp are in memory
-	f.node, _ = os.Hostname()                          // without it, any name will do
+	f := fetcher{dir: filepath.Join(n.root, layout.TempDir)} // /root and /tmp are in memory
+	f.node, _ = os.Hostname()                                // without it, any name will do
 	if _, err := os.Stat(filepath.Join(n.root, sources.Restored)); err == nil {
 		return f // it has its predecessor's cluster already
 	}
@@ -108,7 +108,7 @@ func (s sender) send(ctx context.Context) (*status.SentBackup, error) {
 		return nil, err
 	}
 	if settings.Folder != "" {
-		if err := target.CheckAway(settings.Folder, filepath.Join(s.node.root, restore.StateDir)); err != nil {
+		if err := target.CheckAway(settings.Folder, filepath.Join(s.node.root, layout.StateDir)); err != nil {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	control "github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
@@ -15,7 +16,7 @@ import (
 func ownPaths() paths {
 	return paths{
 		daemon: machineapi.Path, init: initctl.Path, logs: logfile.Dir, control: control.Socket, agent: control.NodeSocket,
-		store: storeapi.Socket, storeProgram: "/usr/bin/cairn-store", storeDir: storeapi.Dir, resolvConf: "/etc/resolv.conf", root: "/",
+		store: storeapi.Socket, storeProgram: layout.CairnStore, storeDir: storeapi.Dir, resolvConf: "/etc/resolv.conf", root: "/",
 	}
 }
 

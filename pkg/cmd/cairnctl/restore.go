@@ -30,13 +30,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
 const (
-	restoreLock = "/run/cairn/restore.lock"
+	restoreLock = layout.RunDir + "/restore.lock"
 	// joinLimit is how long --join waits for the server that was restored first, which may be rebooting.
 	joinLimit = 5 * time.Minute
 	// removeLimit is how long the first server tries to take the others out of the old store.
@@ -186,7 +187,7 @@ func (r *restorer) machine(ctx context.Context) (m stage.Machine, err error) {
 		_, err := os.Stat(filepath.Join(r.root, path))
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	m.Keys, err = backup.LoadClusterKeys(filepath.Join(r.root, restore.StateDir))
+	m.Keys, err = backup.LoadClusterKeys(filepath.Join(r.root, layout.StateDir))
 	return m, err
 }
 
@@ -231,7 +232,7 @@ func joinHost(value string) (string, error) {
 		return value, nil
 	}
 	u, err := url.Parse("https://" + strings.TrimPrefix(value, "https://"))
-	otherPort := err == nil && u.Port() != "" && u.Port() != "6443"
+	otherPort := err == nil && u.Port() != "" && u.Port() != strconv.Itoa(layout.APIPort)
 	if err != nil || u.Hostname() == "" || otherPort {
 		return "", usageError{fmt.Errorf("--join must be a server's name or IP address, not %q", value)}
 	}

@@ -18,10 +18,10 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/support"
 )
@@ -73,11 +73,6 @@ func (n node) bundle(cmd *cobra.Command) support.Bundle {
 	}
 }
 
-const (
-	serverTLSDir = "/var/lib/cairn/server/tls"
-	agentTLSDir  = "/var/lib/cairn/node/tls"
-)
-
 // machineCollectors are the parts of every bundle. People who are not root get it, so no part may print what the redactor cannot know:
 // the arguments of processes, for example, are those of pods, too.
 func (n node) machineCollectors() []support.Collector {
@@ -94,7 +89,7 @@ func (n node) machineCollectors() []support.Collector {
 		}),
 		support.Folder("previous-logs", at(logfile.PreviousDir)),
 		support.Folder("crash", at(crashlog.Kept)),
-		support.Certificates("certificates.txt", at(serverTLSDir), at(agentTLSDir)),
+		support.Certificates("certificates.txt", at(layout.ServerTLSDir), at(layout.AgentTLSDir)),
 		support.Copy("system/cmdline.txt", at("/proc/cmdline")),
 		support.Copy("system/meminfo.txt", at("/proc/meminfo")),
 		support.Copy("system/mounts.txt", at("/proc/mounts")),
@@ -129,13 +124,13 @@ func (n node) clusterCollectors(st status.Status) []support.Collector {
 	switch role {
 	case config.RoleServer:
 		api := support.API(kubeclient.Direct{
-			TLSDir: filepath.Join(n.root, serverTLSDir), User: "admin", Membership: member, First: []string{"127.0.0.1:6443"},
+			TLSDir: filepath.Join(n.root, layout.ServerTLSDir), User: "admin", Membership: member, First: []string{layout.OwnAPIServer()},
 		}.Access)
 		all = append(all, containers, n.output("kubernetes/cluster.txt", "cluster status"),
 			api.Nodes("kubernetes/nodes.jsonl"), api.Pods("kubernetes/pods.jsonl", ""), api.Events("kubernetes/events.jsonl"))
 	case config.RoleAgent: // it may list only its own pods, and no Events
 		api := support.API(kubeclient.Direct{
-			TLSDir: filepath.Join(n.root, agentTLSDir), User: "kubelet-client", Membership: member, First: []string{balancer.DefaultListen},
+			TLSDir: filepath.Join(n.root, layout.AgentTLSDir), User: "kubelet-client", Membership: member, First: []string{layout.OwnBalancer()},
 		}.Access)
 		all = append(all, containers, api.Nodes("kubernetes/nodes.jsonl"), api.Pods("kubernetes/pods.jsonl", st.Hostname))
 	}
@@ -167,7 +162,7 @@ func writeBundle(cmd *cobra.Command, b support.Bundle, w io.Writer) error {
 // saveBundle writes the bundle to a new file, and prints its path. If path is "", it chooses one.
 func saveBundle(cmd *cobra.Command, b support.Bundle, path string) error {
 	if path == "" {
-		path = filepath.Join(firstWritable(".", diskTemp, "/tmp"), b.Dir+".tar.gz")
+		path = filepath.Join(firstWritable(".", layout.TempDir, "/tmp"), b.Dir+".tar.gz")
 	}
 	path, err := filepath.Abs(path)
 	if err == nil {

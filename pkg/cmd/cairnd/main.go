@@ -20,6 +20,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/machine"
@@ -41,7 +43,7 @@ func main() {
 func run(ctx context.Context, stderr io.Writer, args []string) error {
 	flags := flag.NewFlagSet("cairnd", flag.ContinueOnError)
 	flags.SetOutput(stderr)
-	path := flags.String("config", "/run/cairn/config.yaml", "the effective cloud-config `file`")
+	path := flags.String("config", sources.Effective, "the effective cloud-config `file`")
 	keepTime := flags.Bool("clock", true, "keep the machine's clock by NTP (off in container mode)")
 	screen := flags.Bool("screen", true, "show the status on the display (off in container mode)")
 	idle := flags.Bool("idle", false, "the machine is not a node: neither watch its health nor upgrade it")
@@ -58,14 +60,14 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	if cfg == nil {
 		cfg = &config.Config{}
 	}
-	kubelet := "/run/cairn/node/kubelet-client.kubeconfig"
+	kubelet := layout.NodeRunDir + "/kubelet-client.kubeconfig"
 	role := membership.RoleOf(membership.Path, membership.Role(cfg.EffectiveRole()))
 	if role == membership.Witness || *idle {
 		kubelet = "" // it is no node of Kubernetes
 	}
-	tlsDir := "/var/lib/cairn/node/tls"
+	tlsDir := layout.AgentTLSDir
 	if role == membership.Server {
-		tlsDir = "/var/lib/cairn/server/tls"
+		tlsDir = layout.ServerTLSDir
 	}
 	var backups *schedule.Machine
 	if kubelet != "" {

@@ -27,11 +27,12 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Dir is the machine's folder of generations.
-const Dir = "/var/lib/cairn/config/generations"
+const Dir = layout.StateDir + "/config/generations"
 
 // Most is how many generations Keep keeps. It also keeps the newest of each schema: the release in the other slot
 // goes back to it.

@@ -13,27 +13,28 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // Places of the config files on a machine.
 const (
-	System   = "/run/cairn/sys" // the partition CAIRN_SYS
-	Owner    = "/var/lib/cairn/config.yaml"
-	UserData = "/var/lib/cairn/config/user-data" // the copy of a data source's config file
-	Dir      = "/var/lib/cairn/config.d"
+	System   = layout.SystemMount // the partition CAIRN_SYS
+	Owner    = layout.StateDir + "/config.yaml"
+	UserData = layout.StateDir + "/config/user-data" // the copy of a data source's config file
+	Dir      = layout.StateDir + "/config.d"
 	// Restored is the configuration from a backup. All other sources win over it.
-	Restored = "/var/lib/cairn/config/restored.yaml"
+	Restored = layout.StateDir + "/config/restored.yaml"
 	// Trial takes the place of Owner while it exists. It is in memory, so no boot finds it.
-	Trial = "/run/cairn/config-on-trial.yaml"
+	Trial = layout.RunDir + "/config-on-trial.yaml"
 	// Effective is the merged config file, which init writes for the other processes.
-	Effective = "/run/cairn/config.yaml"
+	Effective = layout.RunDir + "/config.yaml"
 	// substitutes has the texts of Substitute, named by the SHA-256 of the text that each stands for. It is in memory.
-	substitutes = "/run/cairn/config-converted"
+	substitutes = layout.RunDir + "/config-converted"
 	// SeedCopy takes the place of System on an encrypted machine. Its first boot has moved the seed there.
-	SeedCopy = "/var/lib/cairn/encryption/system"
+	SeedCopy = layout.StateDir + "/encryption/system"
 	// Unlocked exists if init has opened the data partition through dm-crypt. It says by what: see status.ByTPM.
-	Unlocked = "/run/cairn/unlocked"
+	Unlocked = layout.RunDir + "/unlocked"
 )
 
 // Encrypted reports whether the machine whose root directory is root runs on an encrypted data partition. Such a machine obeys

@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
@@ -56,16 +57,16 @@ const PauseImage = "cairn.local/pause:3.10.2"
 // DefaultOptions returns the options of a node.
 func DefaultOptions() Options {
 	return Options{
-		Root:       "/var/lib/cairn/containerd",
-		State:      "/run/cairn/containerd",
-		Socket:     "/run/containerd/containerd.sock",
-		ConfigFile: "/run/cairn/containerd.toml",
+		Root:       layout.ContainerdDir,
+		State:      layout.RunDir + "/containerd",
+		Socket:     layout.ContainerdSocket,
+		ConfigFile: layout.RunDir + "/containerd.toml",
 		CNIBinDir:  "/usr/libexec/cni",
 		CNIConfDir: "/etc/cni/net.d",
 		PauseImage: PauseImage,
 		ShimCgroup: "/cairn/shims",
 		ImageDirs:  []string{"/usr/share/cairn/images", partition.DataImages, filepath.Join(sources.SeedRoot("/"), partition.SeedImages)},
-		ImageState: "/var/lib/cairn/containerd/air-gap.json",
+		ImageState: layout.ContainerdDir + "/air-gap.json",
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	"k8s.io/component-base/version"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
 
-	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
@@ -24,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
+	"github.com/cairn-os/cairn/pkg/layout"
 	storeadmin "github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -107,11 +107,11 @@ func DefaultOptions(node string) Options {
 	return Options{
 		Node:            node,
 		Settings:        membership.DefaultSettings(),
-		Store:           "unix:///run/cairn/store.sock",
+		Store:           "unix://" + layout.StoreSocket,
 		StoreSocket:     storeadmin.Socket,
-		Port:            firewall.APIPort,
-		DataDir:         "/var/lib/cairn/server",
-		RunDir:          "/run/cairn/control",
+		Port:            layout.APIPort,
+		DataDir:         layout.ServerDir,
+		RunDir:          layout.RunDir + "/control",
 		AuditDir:        "/var/log/cairn",
 		PodSecurity:     "baseline",
 		AdminKubeconfig: kubeconfig.Admin,

@@ -7,14 +7,15 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
 const (
 	// Socket is where a server's control plane listens for its operator.
-	Socket = "/run/cairn/control.sock"
+	Socket = layout.RunDir + "/control.sock"
 	// NodeSocket is where an agent, which has no control plane, reports on its own pods.
-	NodeSocket = "/run/cairn/node.sock"
+	NodeSocket = layout.RunDir + "/node.sock"
 	// WorkloadsPath is the path of Client.Workloads.
 	WorkloadsPath = "/v1/workloads"
 	// WorkloadsTime is how long the answer to that request takes at most.

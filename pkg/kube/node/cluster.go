@@ -26,6 +26,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodecert"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // apiserverName is a name that the certificate of every API server has.
@@ -65,12 +66,12 @@ func (s *servers) get() []string {
 
 func (n *node) newBalancer() (*balancer.Balancer, error) {
 	o := balancer.Options{
-		Listen: balancerAddress, File: filepath.Join(n.StateDir, balancer.FileName), Initial: n.withJoined(n.Servers),
+		Listen: layout.OwnBalancer(), File: filepath.Join(n.StateDir, balancer.FileName), Initial: n.withJoined(n.Servers),
 		Seed: n.Name, TLS: n.serverTLS, Log: n.log,
 	}
 	if n.Role == membership.Server {
 		// An API server that stops leaves the cluster's list. Its own node must find it again as soon as it is back.
-		o.Prefer = net.JoinHostPort(n.addresses[0].String(), "6443")
+		o.Prefer = layout.Address(n.addresses[0].String(), layout.APIPort)
 	}
 	if err := os.MkdirAll(n.StateDir, 0o700); err != nil {
 		return nil, err
@@ -147,7 +148,7 @@ func (n *node) keepCertificates(ctx context.Context) error {
 
 func (n *node) certificateOptions() nodecert.Options {
 	return nodecert.Options{
-		Node: n.Name, Dir: n.TLSDir, Server: "https://" + balancerAddress,
+		Node: n.Name, Dir: n.TLSDir, Server: "https://" + layout.OwnBalancer(),
 		Addresses: func() ([]netip.Addr, error) {
 			all, err := nodeaddress.Candidates(n.Interface, n.NodeIPs...)
 			if err != nil {

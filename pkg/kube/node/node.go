@@ -36,6 +36,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
 	"github.com/cairn-os/cairn/pkg/kube/servicenet"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -74,22 +75,19 @@ type Options struct {
 	ClockFloor time.Time // see pki.Options
 }
 
-// balancerAddress is where the node's own parts reach the cluster; see pkg/cluster/balancer.
-const balancerAddress = balancer.DefaultListen
-
 // DefaultOptions returns the options for the node of a server.
 func DefaultOptions(name string) Options {
 	return Options{
 		Name:         name,
 		Role:         membership.Server,
 		Settings:     membership.DefaultSettings(),
-		TLSDir:       "/var/lib/cairn/server/tls",
-		RunDir:       "/run/cairn/node",
-		StateDir:     "/var/lib/cairn/node",
+		TLSDir:       layout.ServerTLSDir,
+		RunDir:       layout.NodeRunDir,
+		StateDir:     layout.NodeDir,
 		KubeletDir:   "/var/lib/kubelet",
 		LogDir:       "/var/log/pods",
-		StaticPodDir: "/var/lib/cairn/pod-manifests",
-		Containerd:   "/run/containerd/containerd.sock",
+		StaticPodDir: layout.StaticPodDir,
+		Containerd:   layout.ContainerdSocket,
 		CNIConfDir:   "/etc/cni/net.d",
 		ResolvConf:   "/etc/resolv.conf",
 	}
@@ -100,7 +98,7 @@ func (o Options) Kubeconfig() string { return filepath.Join(o.RunDir, pki.Kubele
 
 func (o Options) prepare() error {
 	c := kubeconfig.Client{
-		Server: "https://" + balancerAddress, CAFile: pki.CertFile(o.TLSDir, pki.ServerCA),
+		Server: "https://" + layout.OwnBalancer(), CAFile: pki.CertFile(o.TLSDir, pki.ServerCA),
 		PairFile: pki.PairFile(o.TLSDir, pki.KubeletClient), User: pki.KubeletClient,
 	}
 	return c.WriteReference(o.Kubeconfig())

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/cluster/discovery"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -31,7 +32,7 @@ func (n *node) searchServers(ctx context.Context) error {
 			pause = 6 * searchInterval
 		}
 		known := n.servers.get()
-		found := n.ownServers(ctx, slices.DeleteFunc(discovery.Find(ctx, discovery.APIPort), func(a string) bool { return slices.Contains(known, a) }))
+		found := n.ownServers(ctx, slices.DeleteFunc(discovery.Find(ctx, layout.APIPort), func(a string) bool { return slices.Contains(known, a) }))
 		if len(found) == 0 {
 			continue
 		}

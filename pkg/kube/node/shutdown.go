@@ -8,6 +8,7 @@ import (
 	kubeletconfig "k8s.io/kubernetes/pkg/kubelet/apis/config"
 
 	"github.com/cairn-os/cairn/pkg/kube/node/logind"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // shutdownPeriod is how long pods may take to end when the machine goes down. The last fifth is for critical pods.
@@ -21,7 +22,7 @@ func addShutdownFlag(fs *pflag.FlagSet, c *kubeletconfig.KubeletConfiguration) {
 // endPodsAtShutdown lets the kubelet end the pods in order before the machine goes down. Call it before the kubelet starts.
 func (n *node) endPodsAtShutdown(ctx context.Context, c *kubeletconfig.KubeletConfiguration) error {
 	c.ShutdownGracePeriodCriticalPods.Duration = c.ShutdownGracePeriod.Duration / 5
-	s, err := logind.Listen(logind.Socket, c.ShutdownGracePeriod.Duration, n.log)
+	s, err := logind.Listen(layout.LogindSocket, c.ShutdownGracePeriod.Duration, n.log)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
@@ -25,7 +26,7 @@ const (
 	// Bridge connects the node's own pods.
 	Bridge = "cni0"
 	// addressDir holds the addresses in use. It is on a tmpfs: after a reboot none is.
-	addressDir = "/run/cairn/cni"
+	addressDir = layout.RunDir + "/cni"
 	// resultDir is where libcni keeps what it has done for each sandbox.
 	resultDir = "/var/lib/cni/results"
 	// memoryFile is in the state folder.

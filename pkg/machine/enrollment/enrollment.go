@@ -15,13 +15,14 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/install"
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 const (
 	// secretFile keeps the machine's secret, and with it its code, when init starts the enrollment again.
-	secretFile = "/run/cairn/enroll-secret"
+	secretFile = layout.RunDir + "/enroll-secret"
 	askPause   = 5 * time.Second
 )
 

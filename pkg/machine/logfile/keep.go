@@ -9,10 +9,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // PreviousDir has the end of each log as it was at the last orderly shutdown. Copy reads it like Dir, the kernel's log included.
-const PreviousDir = "/var/lib/cairn/previous-logs"
+const PreviousDir = layout.StateDir + "/previous-logs"
 
 // AboutFile in PreviousDir says which shutdown the logs are from. A power cut keeps no logs, so that may be an earlier one.
 const AboutFile = "about.txt"

@@ -12,10 +12,12 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Dir is where init keeps the logs of its processes.
-const Dir = "/run/cairn/log"
+const Dir = layout.RunDir + "/log"
 
 // ErrUnknown says that a process has no log.
 var ErrUnknown = errors.New("no log of this process")

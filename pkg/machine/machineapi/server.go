@@ -29,11 +29,12 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
 // Path is the socket of the node's cairnd.
-const Path = "/run/cairn/cairnd.sock"
+const Path = layout.RunDir + "/cairnd.sock"
 
 // Init is what the interface passes on to PID 1; initctl.Client is one.
 type Init interface {

@@ -17,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/live/pack"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 )
@@ -25,7 +26,7 @@ const (
 	// Blank is the initramfs of a disk whose slot a is missing. The node's own disk cannot stand in: it has its secrets.
 	Blank = "/usr/share/cairn/blank-disk.img"
 	// bootMount is where the running slot's boot partition is mounted.
-	bootMount = "/run/cairn/netboot"
+	bootMount = layout.RunDir + "/netboot"
 )
 
 // Slot is the running release, as a new machine loads it. It reads nothing before the first machine asks.

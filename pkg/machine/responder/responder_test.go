@@ -16,8 +16,8 @@ import (
 
 // TestSameNumbers compares what package discovery cannot import.
 func TestSameNumbers(t *testing.T) {
-	if discovery.OutsideGroup != firewall.Outside || discovery.APIPort != strconv.Itoa(firewall.APIPort) {
-		t.Error("the packages discovery and firewall differ in the group of interfaces or in the API's port")
+	if discovery.OutsideGroup != firewall.Outside {
+		t.Error("the packages discovery and firewall differ in the group of interfaces")
 	}
 }
 

@@ -6,14 +6,15 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
 const (
 	// Socket is the admin socket of a node's store.
-	Socket = "/run/cairn/store-admin.sock"
+	Socket = layout.StoreAdminSocket
 	// Dir is the data directory of a node's store.
-	Dir = "/var/lib/cairn/store"
+	Dir = layout.StoreDir
 	// UpgradeSnapshot is a file in Dir. If an older release starts and cannot read the data, a lone member restores this snapshot.
 	// Remove it when an upgrade is confirmed: later it would restore a state of long ago.
 	UpgradeSnapshot = "before-upgrade.db"

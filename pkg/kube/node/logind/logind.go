@@ -28,9 +28,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
 )
 
-// Socket is the socket's path. Init has it, too.
-const Socket = "/run/cairn/node/logind.sock"
-
 const (
 	manager  = "org.freedesktop.login1.Manager"
 	object   = dbus.ObjectPath("/org/freedesktop/login1")
