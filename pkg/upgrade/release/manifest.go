@@ -138,8 +138,8 @@ func (m Manifest) checkInfo() error {
 	if err := CheckVersion(m.Version); err != nil {
 		return err
 	}
-	if _, err := parseKubernetes(m.Kubernetes); err != nil {
-		return fmt.Errorf("kubernetes: version %q: %w", m.Kubernetes, err)
+	if _, _, ok := kubernetesMinor(m.Kubernetes); !ok {
+		return fmt.Errorf(`kubernetes: version %q: not of the form "v1.36.4"`, m.Kubernetes)
 	}
 	if m.Kernel == "" || len(m.Kernel) > maxVersion || !only(m.Kernel, identifier+"._+~") {
 		return fmt.Errorf("kernel: version %q: must be at most %d letters, digits and any of - . _ + ~", m.Kernel, maxVersion)
