@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
+
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/linux/mount"
@@ -33,21 +35,18 @@ type cgroups []hierarchy
 
 // openCgroups finds the machine's hierarchies.
 func openCgroups(node string) (cgroups, error) {
-	table, err := mount.Table()
+	table, err := mountinfo.GetMounts(mountinfo.FSTypeFilter("cgroup", "cgroup2"))
 	if err != nil {
 		return nil, fmt.Errorf("find cgroups: %w", err)
 	}
 	var all cgroups
 	for _, m := range table {
-		if m.Type != "cgroup" && m.Type != "cgroup2" {
-			continue
-		}
-		if m.Target != cgroupRoot && filepath.Dir(m.Target) != cgroupRoot {
+		if m.Mountpoint != cgroupRoot && filepath.Dir(m.Mountpoint) != cgroupRoot {
 			continue
 		}
 		all = append(all, hierarchy{
-			Mount: m.Target, Type: m.Type, Data: controllerOptions(m.Type, m.SuperOpts),
-			Dir: filepath.Join(m.Target, "cairn", node),
+			Mount: m.Mountpoint, Type: m.FSType, Data: controllerOptions(m.FSType, m.VFSOptions),
+			Dir: filepath.Join(m.Mountpoint, "cairn", node),
 		})
 	}
 	if len(all) == 0 {

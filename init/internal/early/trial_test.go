@@ -11,6 +11,10 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
+
+	"golang.org/x/sys/unix"
+
 	"github.com/cairn-os/cairn/init/internal/emergency"
 	"github.com/cairn-os/cairn/init/internal/entry"
 	"github.com/cairn-os/cairn/init/internal/trial"
@@ -19,7 +23,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/slot"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/verity"
-	"golang.org/x/sys/unix"
 )
 
 // inNamespace reports whether the test runs in a mount name space of its own; the outer run starts that one and ends.
@@ -97,7 +100,7 @@ func TestOnDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 		err = s.failed(&sequence.Error{Phase: "verity", Err: errors.New("damaged")})
-		if table, err := mount.Table(); err != nil || strings.Contains(table[len(table)-1].Target, m.Target) {
+		if table, err := mountinfo.GetMounts(nil); err != nil || strings.Contains(table[len(table)-1].Mountpoint, m.Target) {
 			t.Errorf("%v, %v: still mounted", table[len(table)-1], err)
 		}
 		if running == slot.A {

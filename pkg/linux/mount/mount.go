@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/moby/sys/mountinfo"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -155,13 +157,13 @@ func touch(path string) error {
 
 // mountedAs reports whether target is the root of a mount of the given type.
 func mountedAs(target, kind string) bool {
-	mounts, err := Table()
+	mounts, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return false // without /proc nothing of ours is mounted
 	}
 	for i := len(mounts) - 1; i >= 0; i-- {
-		if mounts[i].Target == filepath.Clean(target) {
-			return mounts[i].Type == kind
+		if mounts[i].Mountpoint == filepath.Clean(target) {
+			return mounts[i].FSType == kind
 		}
 	}
 	return false

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/moby/sys/mountinfo"
+
 	"github.com/google/go-cmp/cmp"
 	"golang.org/x/sys/unix"
 )
@@ -43,7 +45,7 @@ const sample = `1 1 254:0 / / ro,relatime - erofs /dev/dm-0 ro
 `
 
 func TestUnmountOrder(t *testing.T) {
-	table, err := ParseTable(strings.NewReader(sample))
+	table, err := mountinfo.GetMountsFromReader(strings.NewReader(sample), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,24 +53,6 @@ func TestUnmountOrder(t *testing.T) {
 	if diff := cmp.Diff(want, UnmountOrder(table)); diff != "" {
 		t.Errorf("UnmountOrder (-want +got):\n%s", diff)
 	}
-}
-
-func TestParseTableRefuses(t *testing.T) {
-	for _, line := range []string{"x", "1 2 3", "a b 0:1 / / rw - ext4 x rw", "1 2 0:1 / / rw - ext4"} {
-		if got, err := ParseTable(strings.NewReader(line + "\n")); err == nil {
-			t.Errorf("ParseTable(%q) = %v; want an error", line, got)
-		}
-	}
-}
-
-func FuzzParseTable(f *testing.F) {
-	f.Add(sample)
-	f.Fuzz(func(t *testing.T, s string) {
-		table, err := ParseTable(strings.NewReader(s))
-		if err == nil {
-			UnmountOrder(table)
-		}
-	})
 }
 
 // TestApply mounts for real, in a mount name space of its own.
@@ -100,13 +84,13 @@ func TestApply(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(root, "b/file")); err != nil {
 		t.Errorf("the bind mount does not show the file: %v", err)
 	}
-	table, err := Table()
+	table, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := 0
 	for _, e := range table {
-		if e.Target == filepath.Join(root, "a") {
+		if e.Mountpoint == filepath.Join(root, "a") {
 			n++
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/moby/sys/mountinfo"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -18,14 +20,14 @@ var essential = map[string]bool{"/": true, "/proc": true, "/sys": true, "/dev": 
 
 // UnmountOrder returns the targets to unmount at shutdown, the newest first. The root and the kernel's file systems
 // stay mounted. So do mounts below them, unless they have data of a block device.
-func UnmountOrder(table []Entry) []string {
+func UnmountOrder(table []*mountinfo.Info) []string {
 	var order []string
 	for i := len(table) - 1; i >= 0; i-- {
 		e := table[i]
-		if essential[e.Target] || (kernelOwned(e.Target) && !persistent[e.Type]) {
+		if essential[e.Mountpoint] || (kernelOwned(e.Mountpoint) && !persistent[e.FSType]) {
 			continue
 		}
-		order = append(order, e.Target)
+		order = append(order, e.Mountpoint)
 	}
 	return order
 }
@@ -43,14 +45,14 @@ func kernelOwned(target string) bool {
 // it helps. File systems with data that stay busy become read-only. It returns an error if one is still writable.
 func UnmountAll(logf func(format string, args ...any)) error {
 	for round := 0; round < 4; round++ {
-		table, err := Table()
+		table, err := mountinfo.GetMounts(nil)
 		if err != nil {
 			return err
 		}
 		progress := false
 		for _, e := range table {
-			if served(e.Type) && !essential[e.Target] {
-				detach(e.Target, logf)
+			if served(e.FSType) && !essential[e.Mountpoint] {
+				detach(e.Mountpoint, logf)
 			}
 		}
 		for _, target := range UnmountOrder(table) {
@@ -62,18 +64,18 @@ func UnmountAll(logf func(format string, args ...any)) error {
 			break
 		}
 	}
-	table, err := Table()
+	table, err := mountinfo.GetMounts(nil)
 	if err != nil {
 		return err
 	}
 	var errs []error
 	for _, e := range table {
-		if !persistent[e.Type] {
+		if !persistent[e.FSType] {
 			continue
 		}
-		logf("%s is busy: making it read-only", e.Target)
-		if err := unix.Mount("", e.Target, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
-			errs = append(errs, fmt.Errorf("remount %s read-only: %w", e.Target, err))
+		logf("%s is busy: making it read-only", e.Mountpoint)
+		if err := unix.Mount("", e.Mountpoint, "", unix.MS_REMOUNT|unix.MS_RDONLY, ""); err != nil {
+			errs = append(errs, fmt.Errorf("remount %s read-only: %w", e.Mountpoint, err))
 		}
 	}
 	return errors.Join(errs...)
