@@ -10,9 +10,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
+
+	"github.com/docker/go-units"
 
 	"github.com/spf13/cobra"
 
@@ -136,18 +137,16 @@ func backupTooLarge(backup string, cause error) error {
 	return fmt.Errorf("%s does not fit into the image: %w; start the machine without it, copy it there, and run `cairnctl restore`", backup, cause)
 }
 
-var sizeText = regexp.MustCompile(`^([1-9][0-9]{0,5})([MGT])(?:I?B)?$`)
-
 // parseSize reads a size as qemu-img does, in powers of 1024. "" is 0.
 func parseSize(text string) (int64, error) {
-	m := sizeText.FindStringSubmatch(strings.ToUpper(text))
-	if m == nil && text != "" {
-		return 0, usageError{fmt.Errorf("--grow %s: must be a size such as 8G", text)}
-	} else if m == nil {
+	if text == "" {
 		return 0, nil
 	}
-	n, err := strconv.ParseInt(m[1], 10, 64)
-	return n << (20 + 10*strings.Index("MGT", m[2])), err
+	size, err := units.RAMInBytes(text)
+	if err != nil || size <= 0 || size%units.MiB != 0 || size >= units.PiB {
+		return 0, usageError{fmt.Errorf("--grow %s: must be a size such as 8G", text)}
+	}
+	return size, nil
 }
 
 // checkedSeed returns the config file in file, if a machine would accept it. Without a file it returns nil.

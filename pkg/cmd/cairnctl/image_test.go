@@ -159,3 +159,15 @@ func TestConfigureBesideAnUnpackedImage(t *testing.T) {
 		}
 	}
 }
+
+func TestParseSize(t *testing.T) {
+	const refused = -1
+	for text, want := range map[string]int64{
+		"": 0, "8G": 8 << 30, "8gib": 8 << 30, "8GB": 8 << 30, "4096M": 4 << 30, "2T": 2 << 40,
+		"8": refused, "0G": refused, "-1G": refused, "100K": refused, "G": refused, "8X": refused, "1e30G": refused,
+	} {
+		if got, err := parseSize(text); (err != nil) != (want == refused) || err == nil && got != want {
+			t.Errorf("parseSize(%q) = %d, %v; want %d", text, got, err, want)
+		}
+	}
+}
