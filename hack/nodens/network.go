@@ -7,7 +7,8 @@ import (
 	"hash/fnv"
 	"net"
 	"net/netip"
-	"os"
+
+	"github.com/gofrs/flock"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -40,14 +41,11 @@ func hardwareAddress(name string) net.HardwareAddr {
 
 // withSharedLock runs f while no other node changes what all nodes share: the network, and the cgroups' common parent.
 func withSharedLock(f func() error) error {
-	lock, err := os.OpenFile(networkLock, os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+	lock := flock.New(networkLock)
+	if err := lock.Lock(); err != nil {
 		return fmt.Errorf("lock %s: %w", networkLock, err)
 	}
+	defer lock.Close()
 	return f()
 }
 

@@ -23,6 +23,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/gofrs/flock"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -128,7 +130,7 @@ type Node struct {
 	cgroups cgroups
 	link    string
 	cable   *Link
-	lock    *os.File
+	lock    *flock.Flock
 
 	clean func() error // undoes what start made outside of the namespaces, once
 
@@ -218,16 +220,13 @@ func (n *Node) start(ctx context.Context) (err error) {
 }
 
 // lockState keeps two nodes from using one state directory.
-func lockState(dir string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, err
+func lockState(dir string) (*flock.Flock, error) {
+	l := flock.New(filepath.Join(dir, "lock"))
+	locked, err := l.TryLock()
+	if err == nil && !locked {
+		err = fmt.Errorf("%s is locked (is the node running already?)", l)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		f.Close()
-		return nil, fmt.Errorf("lock %s: %w (is the node running already?)", f.Name(), err)
-	}
-	return f, nil
+	return l, err
 }
 
 // spawn starts the first process and watches it from then on.

@@ -10,7 +10,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"golang.org/x/sys/unix"
+	"github.com/gofrs/flock"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
@@ -159,14 +159,11 @@ func (v Volume) Update(ctx context.Context, change func(*State) error) error {
 }
 
 func (v Volume) locked(do func() error) error {
-	dir, err := os.Open(v.Dir)
-	if err != nil {
-		return err
-	}
-	defer dir.Close()
-	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
+	l := flock.New(v.Dir, flock.SetFlag(os.O_RDONLY))
+	if err := l.Lock(); err != nil {
 		return fmt.Errorf("lock %s: %w", v.Dir, err)
 	}
+	defer l.Close()
 	return do()
 }
 

@@ -9,8 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
+
+	"github.com/gofrs/flock"
 
 	"github.com/theupdateframework/go-tuf/v2/metadata"
 )
@@ -211,12 +212,10 @@ func (e *edition) write(dir string) error {
 // lock keeps others from signing the directory's state meanwhile: a renewal by
 // cron and a new release would each undo the other.
 func lock(dir string) (unlock func() error, err error) {
-	f, err := os.Open(dir)
-	if err != nil {
+	if _, err := os.Stat(dir); err != nil {
 		return nil, err
 	}
-	// Some network file systems have no such locks: there the operator must know.
-	for errors.Is(syscall.Flock(int(f.Fd()), syscall.LOCK_EX), syscall.EINTR) {
-	}
-	return f.Close, nil
+	l := flock.New(dir, flock.SetFlag(os.O_RDONLY))
+	_ = l.Lock() // some network file systems have no such locks: there the operator must know
+	return l.Unlock, nil
 }
