@@ -116,6 +116,7 @@ var formats = []format{
 			{"restore", "pkg/boot/restore", "Plan"},
 			{"attempt", "pkg/upgrade/history", "attemptsDir Attempt"},
 			{"upgrade", "pkg/upgrade/history", "stateFile State"},
+			{"upgrade-request", "pkg/upgrade/history", "requestFile Request"},
 			{"quarantine", "pkg/upgrade/history", "quarantineFile quarantineList"},
 			{"backups", "pkg/backup/schedule", "Record"},
 			{"health", "pkg/machine/healthwatch", "kept"},

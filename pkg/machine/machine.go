@@ -3,7 +3,6 @@
 package machine
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -329,9 +328,8 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	}
 	if m.upgrades != nil {
 		// "cairnctl upgrade status" reports the errors of the history.
-		open, _, _ := m.upgrades.history.State()
 		st.Rollback, _ = m.upgrades.manager.Rollback()
-		st.UpgradeProblem = cmp.Or(m.upgrades.manager.Refusal(), open.Problem)
+		st.UpgradeProblem = m.upgrades.manager.Obstacle()
 	}
 	if m.clock != nil {
 		c := m.clock.Status()

@@ -103,6 +103,8 @@ func (d *auto) do(ctx context.Context, do action, in inputs) error {
 	switch do {
 	case doOrder:
 		err = d.follow(ctx, *in.order)
+	case doRepeat:
+		_, err = d.m.run(ctx, repeated(*in.asked), job{what: "resuming an operator's upgrade", own: true})
 	case doResume:
 		if in.open.Back {
 			err = d.m.back(ctx, job{what: "resuming the rollback", own: true})

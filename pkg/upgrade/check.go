@@ -252,7 +252,7 @@ func (r *run) refuseNow(version string, channel release.Channel) error {
 
 // refuseCancelled leaves alone what an operator has cancelled, until a person or the cluster wants it.
 func (r *run) refuseCancelled(version string) error {
-	if !r.request.ByItself || r.plan.Resumes != "" {
+	if !r.request.ByItself || r.request.origin == fromHistory || r.plan.Resumes != "" {
 		return nil
 	}
 	all, err := r.History.Attempts()

@@ -135,6 +135,8 @@ type Request struct {
 	Order string `json:"-"`
 	// DrainLimit is how long the drain may take; 0: usualDrain.
 	DrainLimit time.Duration `json:"-"`
+
+	origin origin
 }
 
 // Plan returns what Run would do, and changes nothing. It reads both slots to know what there is to download. A plan that
@@ -149,7 +151,9 @@ func (e Engine) Plan(ctx context.Context, q Request) (Plan, error) {
 // done. Errors wrap ErrRefused or ErrCurrent if nothing was begun; after any other the next Run resumes the upgrade.
 func (e Engine) Run(ctx context.Context, q Request) (Plan, error) {
 	r := e.newRun(q)
+	r.keepRequest()
 	err := r.perform(ctx, checkStep)
+	err = errors.Join(err, r.settleRequest(ctx, err))
 	if err == nil {
 		err = r.keepProblem(r.perform(ctx, q.steps()...))
 	}
@@ -164,6 +168,11 @@ func (e Engine) Finish(ctx context.Context, q Request) (Plan, error) {
 	armed, err := r.recall()
 	if err != nil {
 		return r.plan, err
+	}
+	if !armed && q.origin == fromOperator { // it ends the hold, so that the restart still comes after a power cut
+		if err := r.record(history.StepSnapshot); err != nil {
+			return r.plan, err
+		}
 	}
 	var all []step
 	if !armed {
@@ -208,8 +217,15 @@ func (e Engine) Back(ctx context.Context, q Request) (Plan, error) {
 // Cancel gives up the upgrade that was begun; text is an operator's reason. A slot that is armed and did not boot yet is
 // disarmed. The error wraps ErrRefused if there is no upgrade, or if the new release runs on trial: that takes a rollback.
 func (e Engine) Cancel(text string) error {
-	st, found, err := e.History.State()
+	asked, err := e.request()
+	if asked != nil {
+		err = e.abandonRequest(asked.Version, history.End{Reason: history.Operator, Text: text})
+	}
 	if err != nil {
+		return err
+	}
+	st, found, err := e.History.State()
+	if err != nil || !found && asked != nil {
 		return err
 	}
 	if !found {

@@ -129,6 +129,7 @@ func (m *Manager) Plan(ctx context.Context, q Request) (Plan, error) {
 // it tells before the machine restarts is history.StepRestart. What the daemon does by itself makes way, and is resumed later.
 func (m *Manager) Upgrade(ctx context.Context, q Request, tell func(Progress)) (Plan, error) {
 	m.overtake(errOvertaken)
+	q.origin = fromOperator
 	if q.Restart {
 		return m.finish(ctx, q, job{what: "restarting into what was prepared", tell: tell})
 	}
@@ -414,6 +415,7 @@ type Status struct {
 	Doing     string               `json:"doing,omitempty"`      // what is done now
 	Progress  *Progress            `json:"progress,omitempty"`   // of an upgrade
 	Judging   *health.Progress     `json:"judging,omitempty"`    // of the running release, on trial
+	Requested *history.Request     `json:"requested,omitempty"`  // an operator's upgrade that is checked, or waits for that
 	Open      *history.State       `json:"open,omitempty"`       // the upgrade that is under way, or waits to be resumed
 	Last      *history.Attempt     `json:"last,omitempty"`       // the last one, open or not
 	Held      []history.Quarantine `json:"quarantine"`
@@ -436,7 +438,7 @@ func (m *Manager) Status() (Status, error) {
 		s.Progress = &p
 	}
 	m.mu.Unlock()
-	var problems [4]error
+	var problems [5]error
 	var now slot.State
 	if now, problems[0] = m.o.Selector.Read(); problems[0] == nil {
 		s.Confirmed, s.TriesLeft = now.Confirmed, now.Tries
@@ -456,5 +458,8 @@ func (m *Manager) Status() (Status, error) {
 	held, err := m.o.History.Quarantined()
 	problems[3] = err
 	s.Held = append(s.Held, held...)
+	if s.Requested, problems[4] = m.o.request(); s.Requested != nil {
+		s.Requested.Source = "" // it may hold a password
+	}
 	return s, errors.Join(problems[:]...)
 }

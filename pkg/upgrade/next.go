@@ -25,6 +25,7 @@ const (
 	doGoBack   action = "go back"   // its release runs and was found unhealthy: roll back and restart
 
 	doOrder   action = "order"   // do what the cluster has ordered
+	doRepeat  action = "repeat"  // an operator's request whose check was interrupted
 	doResume  action = "resume"  // the upgrade that was interrupted
 	doGiveUp  action = "give up" // the upgrade: the cluster wanted it, and does not any more
 	doPrepare action = "prepare" // what is new in the channel
@@ -39,6 +40,7 @@ type inputs struct {
 	order    *nodeupgrade.Wanted // that is not answered yet
 	ruled    bool                // there is an order, answered or not: the cluster decides instead of channel and window
 	leaving  bool                // the restart was asked for
+	asked    *history.Request    // an operator's upgrade whose check was interrupted
 	open     *history.State      // an upgrade that was begun, and did not come to the restart
 	orphan   bool                // the cluster has ordered open, and does not want it now
 	armed    bool                // the next start tries open
@@ -60,6 +62,9 @@ func (in inputs) next() (action, time.Time) {
 	unwanted := in.open != nil && in.orphan
 	if unwanted && (in.armed || !in.prepared) {
 		return doGiveUp, latest(in.now, in.retry)
+	}
+	if in.asked != nil && !in.armed {
+		return doRepeat, ready
 	}
 	if in.open != nil && !in.prepared {
 		return doResume, ready

@@ -30,6 +30,8 @@ type directory struct {
 	// meanwhile is called when the first chunk is asked for.
 	meanwhile func(context.Context)
 	once      sync.Once
+	// checked is called when the channel is read.
+	checked func()
 }
 
 var errDown = errors.New("the network is down")
@@ -86,6 +88,9 @@ func (d *directory) publish(name string, data []byte) error {
 }
 
 func (d *directory) Channel(context.Context) (release.Channel, error) {
+	if d.checked != nil {
+		d.checked()
+	}
 	if d.down.Load() {
 		return release.Channel{}, errDown
 	}

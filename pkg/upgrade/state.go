@@ -23,11 +23,12 @@ type state struct {
 	running  Running
 	zone     *time.Location
 	slots    slot.State
-	open     *history.State // the upgrade that was begun and has not ended
-	openFor  string         // ID of the order that open answers, if the cluster has wanted it
-	prepared string         // version that is whole in the inactive slot, and not armed
-	problem  string         // of what this daemon tried last
-	retry    time.Time      // not before that
+	asked    *history.Request // by an operator, and not checked to the end
+	open     *history.State   // the upgrade that was begun and has not ended
+	openFor  string           // ID of the order that open answers, if the cluster has wanted it
+	prepared string           // version that is whole in the inactive slot, and not armed
+	problem  string           // of what this daemon tried last
+	retry    time.Time        // not before that
 
 	writing  bool // the inactive slot is being written, or read back
 	percent  int
@@ -51,6 +52,9 @@ func (m *Manager) state() (state, error) {
 	m.mu.Unlock()
 	var err error
 	if s.slots, err = m.o.Selector.Read(); err != nil {
+		return s, err
+	}
+	if s.asked, err = m.o.request(); err != nil {
 		return s, err
 	}
 	st, open, err := m.o.History.State()
@@ -85,7 +89,7 @@ func (s state) inputs(settings config.Upgrade, alone bool) inputs {
 	ruled := s.order != nil || !s.seen && clusterMayRule
 	in := inputs{
 		now: time.Now(), settings: settings, zone: s.zone, ruled: ruled, orphan: s.orphan(),
-		leaving: s.leaving || s.draining, prepared: s.prepared != "", retry: s.retry,
+		leaving: s.leaving || s.draining, prepared: s.prepared != "", retry: s.retry, asked: s.asked,
 	}
 	switch {
 	case s.open == nil:

@@ -5,7 +5,7 @@
 // 1.4.0: step 2/9 write 38.2s". "cairnctl upgrade status" and the history use the same names.
 //
 //	step      what it does                                              what a power cut during the step leaves
-//	check     reads the signed lists and both slots; may refuse         nothing was changed
+//	check     reads the signed lists and both slots; may refuse         only the request, which is checked again
 //	write     zeros over the inactive slot's boot sector; root: chunks  the old release boots; the inactive slot has no boot
 //	          of the running slot, then downloads, and the verity tree; file system
 //	          boot: all but its first 4 KiB
@@ -27,6 +27,7 @@
 // # Where to read
 //
 //	run.go         the steps up to the restart, in their order; check.go has the first one
+//	request.go     how an operator's request outlasts a power cut during the check
 //	trial.go       what follows the restart: judge, confirm, or go back
 //	slotwriter.go  how the inactive slot becomes what the release says
 //	space.go       what a full data disk stops

@@ -137,6 +137,9 @@ func printUpgradeStatus(w io.Writer, st upgrade.Status) error {
 	if st.Order != nil {
 		fmt.Fprintf(t, "Roll-out\t%s wants version %s (%s)\n", st.Order.Upgrade, st.Order.Version, st.Order.Step)
 	}
+	if st.Requested != nil {
+		fmt.Fprintf(t, "Requested\t%s\n", st.Requested)
+	}
 	if st.Open != nil {
 		fmt.Fprintf(t, "Upgrade\t%s\n", st.Open)
 	}

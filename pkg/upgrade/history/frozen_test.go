@@ -33,3 +33,18 @@ func TestFrozenHistory(t *testing.T) {
 	}
 	frozen.Same(t, quarantineSample, quarantineList{versions})
 }
+
+func TestFrozenRequest(t *testing.T) {
+	const sample = "data/2.3/upgrade-request.json"
+	dir := t.TempDir()
+	frozen.Place(t, sample, dir, "request.json")
+	s, err := Open(dir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	q, found, err := s.Request()
+	if err != nil || !found || q.Version != "0.3.0" {
+		t.Fatalf("Request = %+v, %v; want one for 0.3.0", q, err)
+	}
+	frozen.Same(t, sample, q)
+}

@@ -3,6 +3,7 @@
 //
 // It writes small JSON files to one directory:
 //
+//	request.json      an operator's upgrade during its first step; absent otherwise
 //	state.json        the upgrade under way; absent when there is none
 //	history/<id>.json one for each attempt, the last MaxAttempts of them
 //	quarantine.json   versions that failed here
