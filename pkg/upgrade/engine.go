@@ -42,6 +42,11 @@ type Running struct {
 	Live bool
 }
 
+// rolledBack reports whether the running release has failed its trial, and only runs until the restart.
+func (r Running) rolledBack(slots slot.State) bool {
+	return slots.Confirmed == r.Slot.Other() && slots.Trial != r.Slot && !r.Stray
+}
+
 // Host is the machine below Kubernetes: init, and what the kernel left.
 type Host interface {
 	// Announce prints a line on the console.

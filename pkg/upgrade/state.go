@@ -120,6 +120,8 @@ func (s state) report() nodeupgrade.State {
 		t.Phase = nodeupgrade.Trial
 	case s.draining:
 		t.Phase = nodeupgrade.Draining
+	case s.running.rolledBack(s.slots): // the restart follows; the cluster must not take the release for done
+		t.Phase = nodeupgrade.Restarting
 	case s.writing:
 		t.Phase, t.Percent = nodeupgrade.Preparing, s.percent
 	case s.order != nil:

@@ -114,14 +114,7 @@ func (n node) upgradeStatus(ctx context.Context) (upgrade.Status, error) {
 
 func printUpgradeStatus(w io.Writer, st upgrade.Status) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	how := "confirmed"
-	switch {
-	case st.Trial == st.Slot:
-		how = fmt.Sprintf("on trial, %d more tries", st.TriesLeft)
-	case st.Stray:
-		how = fmt.Sprintf("in place of slot %s, which is damaged: the next upgrade writes it anew", st.Confirmed)
-	}
-	fmt.Fprintf(t, "Running\t%s, Kubernetes %s, slot %s (%s)\n", st.Running.Version, st.Running.Kubernetes, st.Slot, how)
+	fmt.Fprintf(t, "Running\t%s, Kubernetes %s, slot %s (%s)\n", st.Running.Version, st.Running.Kubernetes, st.Slot, st.Standing())
 	if st.Trial != "" && st.Trial != st.Slot {
 		fmt.Fprintf(t, "Next start\tslot %s, on trial\n", st.Trial)
 	}
