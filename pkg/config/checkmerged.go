@@ -52,6 +52,9 @@ func (m *merger) checkMerged(c *Config) {
 	if len(strings.Join(c.Cairn.KernelArgs, " ")) > 400 { // GRUB reads them from one sector
 		m.problem("must be at most 400 characters in all", "cairn", "kernel_args")
 	}
+	if m.owners {
+		m.checkLabels(c.Cairn)
+	}
 	m.checkSerialConsole(c.Cairn)
 	m.checkEncryption(c.Cairn)
 	if zone, ok := c.Cairn.Labels[zoneLabel]; ok && c.Cairn.Cluster.Zone != "" && zone != c.Cairn.Cluster.Zone {
@@ -63,6 +66,18 @@ func (m *merger) checkMerged(c *Config) {
 }
 
 const zoneLabel = "topology.kubernetes.io/zone"
+
+// checkLabels refuses more labels and taints than a Node can take. They travel in its annotations, which hold 256 KiB in all.
+func (m *merger) checkLabels(c Cairn) {
+	const most = 64 << 10
+	size, key := len(strings.Join(c.Taints, "")), "taints"
+	for name, value := range c.Labels {
+		size, key = size+len(name)+len(value), "labels"
+	}
+	if size > most {
+		m.problem("labels and taints must have at most 64 KiB in all", "cairn", key)
+	}
+}
 
 func (m *merger) checkRole(c *Config) {
 	role := c.EffectiveRole()

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"reflect"
@@ -61,16 +62,21 @@ func (r *reader) differ(n *yaml.Node, path, key, message string, of func(string)
 	}
 }
 
+const tooMuchContent = "the files up to this one have more than 64 MiB when unpacked"
+
 func checkFileObject(r *reader, n *yaml.Node, path string) {
-	var f File
-	if err := n.Decode(&f); err != nil {
-		r.problem(n, path, "not readable") // cannot happen: the reader has typed every scalar
-		return
-	}
+	f := decode[File](n)
 	if f.Path == "" {
 		r.problem(n, path, "needs a path")
 	}
+	if r.unpacked > maxContents {
+		r.problem(n, path, tooMuchContent)
+		return
+	}
 	data, err := f.Data()
+	if r.unpacked += len(data); r.unpacked > maxContents {
+		err = errors.New(tooMuchContent)
+	}
 	if err == nil && f.Path == K3sRegistries {
 		_, err = parseRegistries("registries.yaml", data)
 	}

@@ -33,15 +33,6 @@ func Parse(name string, data []byte) (*Config, error) {
 	return m.finish()
 }
 
-// decode fills a Config from the reader's tree.
-func decode(root *yaml.Node) (*Config, error) {
-	var c Config
-	if err := root.Decode(&c); err != nil {
-		return nil, fmt.Errorf("decode configuration: %w", err)
-	}
-	return &c, nil
-}
-
 // Marshal returns c as a config file. Parse returns c again.
 func (c *Config) Marshal() ([]byte, error) {
 	var root yaml.Node
@@ -49,8 +40,8 @@ func (c *Config) Marshal() ([]byte, error) {
 		return nil, fmt.Errorf("encode configuration: %w", err)
 	}
 	// Blocks are easier to read than quoted lines, but some texts do not survive in one.
-	var again Config
-	if text, err := format(&root); err == nil && yaml.Unmarshal(text, &again) == nil && reflect.DeepEqual(c, &again) {
+	var again yaml.Node
+	if text, err := format(&root); err == nil && yaml.Unmarshal(text, &again) == nil && reflect.DeepEqual(*c, decode[Config](again.Content[0])) {
 		return text, nil
 	}
 	return encode(&root)

@@ -305,7 +305,7 @@ func TestMergeBad(t *testing.T) {
 		t.Errorf("Merge = %v, %q beside an error", c, text)
 	}
 	want := `bad:1: hostnme: unknown key; did you mean hostname?
-kernel command line: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123), not "_"
+kernel command line: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123)
 kernel command line: cairn.tokn: unknown key; did you mean token?
 kernel command line: cairn.labels: must be keys and values, not text
 kernel command line: cairn.network.interfaces.eth0: must be keys and values, not text

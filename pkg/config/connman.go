@@ -20,6 +20,7 @@ type connman struct {
 	m     *merger
 	first place // of the settings
 	found Cairn
+	read  int // bytes of its files
 }
 
 func newConnman(m *merger) *connman {
@@ -43,6 +44,11 @@ func (c *connman) adopt() {
 
 // file reads a provisioning file.
 func (c *connman) file(at place, text string) {
+	const most = 64 << 10
+	if c.read += len(text); c.read > most {
+		c.m.refuse(at, "connman: its files have more than 64 KiB")
+		return
+	}
 	var section string
 	settings := map[string]string{}
 	for line := range strings.Lines(text + "\n[") {

@@ -61,7 +61,7 @@ func TestBadDatastore(t *testing.T) {
 		{"endpoint: 'mysql://u:hunter2@tcp(db:3306)'", mysql},
 		{"endpont: 'postgres://u:hunter2@db/x'", "f:2: cairn.datastore.endpont: unknown key; did you mean endpoint?"},
 		{"endpoint: [hunter2]", "f:2: cairn.datastore.endpoint: must be text, not a list"},
-		{"ca_file: 'ca.pem'", `f:2: cairn.datastore.ca_file: must be an absolute path without . and .., not "ca.pem"`},
+		{"ca_file: 'ca.pem'", `f:2: cairn.datastore.ca_file: must be an absolute path without . and ..`},
 		{"cert_file: '/cert.pem'", "f:2: cairn.datastore.cert_file: needs key_file as well, the key of the certificate"},
 		{"key_file: '/key.pem'", "f:2: cairn.datastore.key_file: needs cert_file as well, the certificate of the key"},
 	} {

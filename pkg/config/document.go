@@ -94,8 +94,8 @@ func syntax(file string, data []byte, err error) Problem {
 	}
 	switch {
 	case strings.HasPrefix(text, "unknown anchor"):
-		text = "aliases (*name) are not supported: write the value out"
-		p.Line = 0
+		text = noAliases
+		p.Line = aliasLine(data, err)
 	case strings.Contains(text, "exceeded max depth"):
 		text = "nested too deeply"
 		p.Line = deepLine(data)
@@ -106,6 +106,19 @@ func syntax(file string, data []byte, err error) Problem {
 	}
 	p.Message = text
 	return p
+}
+
+const noAliases = "aliases (*name) are not supported: write the value out, or put a value that begins with * in quotes"
+
+// aliasLine returns the line of the alias that an error of the parser names, or 0.
+func aliasLine(data []byte, err error) int {
+	_, name, _ := strings.Cut(err.Error(), "'")
+	name, _, _ = strings.Cut(name, "'")
+	before, _, found := bytes.Cut(data, []byte("*"+name))
+	if !found {
+		return 0
+	}
+	return 1 + bytes.Count(before, []byte("\n"))
 }
 
 // tabIndented reports whether the indentation of a line contains a tab.
@@ -136,11 +149,11 @@ func checkShape(doc *yaml.Node) *Problem {
 		case nodes > maxNodes:
 			p.Message = fmt.Sprintf("more than %d values", maxNodes)
 		case at.n.Kind == yaml.AliasNode:
-			p.Message = "aliases (*name) are not supported: write the value out"
+			p.Message = noAliases
 		case at.n.Anchor != "":
-			p.Message = "anchors (&name) are not supported: write the value out where it is used"
+			p.Message = "anchors (&name) are not supported: write the value out where it is used, or put a value that begins with & in quotes"
 		case !plainTag(at.n):
-			p.Message = fmt.Sprintf("tag %s is not supported", shown(at.n.ShortTag()))
+			p.Message = "tags (!name) are not supported: put a value that begins with ! in quotes"
 		default:
 			p = nil
 		}

@@ -10,8 +10,11 @@ import (
 	"strings"
 )
 
-// maxContent limits the size of a decompressed write_files entry: the root's overlay is in memory.
-const maxContent = 16 << 20
+// Limits of write_files when it is decompressed, in bytes: of one entry, and of all. The root's overlay is in memory.
+const (
+	maxContent  = 16 << 20
+	maxContents = 64 << 20
+)
 
 // encodings are k3OS's names for encodings, and their steps.
 var encodings = map[string]struct{ base64, gzip bool }{
@@ -25,7 +28,7 @@ var encodings = map[string]struct{ base64, gzip bool }{
 func (f File) Data() ([]byte, error) {
 	steps, ok := encodings[f.Encoding]
 	if !ok {
-		return nil, fmt.Errorf("unknown encoding %s", shown(f.Encoding))
+		return nil, errors.New("unknown encoding")
 	}
 	data := []byte(f.Content)
 	if steps.base64 {

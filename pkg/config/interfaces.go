@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
@@ -41,11 +42,7 @@ func (i Interface) kinds() (n int) {
 }
 
 func checkInterfaceObject(r *reader, n *yaml.Node, path string) {
-	var i Interface
-	if err := n.Decode(&i); err != nil {
-		r.problem(n, path, "not readable")
-		return
-	}
+	i := decode[Interface](n)
 	own := prefixes(i.Addresses)
 	has := func(v4 bool) bool {
 		return slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Is4() == v4 })
@@ -64,9 +61,16 @@ func checkInterfaceObject(r *reader, n *yaml.Node, path string) {
 	}
 }
 
+// maxInterfaces limits the entries of cairn.network.interfaces, each of which is compared with all others.
+const maxInterfaces = 1000
+
 // checkInterfaces checks the interfaces against each other, and against the cluster's networks.
 func (m *merger) checkInterfaces(c Cairn) {
 	all := c.Network.Interfaces
+	if len(all) > maxInterfaces {
+		m.problem(fmt.Sprintf("must have at most %d entries", maxInterfaces), "cairn", "network", "interfaces")
+		return
+	}
 	names := slices.Sorted(maps.Keys(all))
 	at := func(name string) place { return m.at("cairn", "network", "interfaces", name) }
 	master, carries := map[string]string{}, map[string]bool{}

@@ -171,7 +171,7 @@ func TestTranslations(t *testing.T) {
 // badK3OS are bad config files, in the form of bad, that passed the check once and then did not work.
 var badK3OS = []struct{ name, text, want string }{
 	{"all in one run", "hostname: A\ncairn:\n  role: agent\n  k3s_args: [--docker, --data-dir, /hunter2]\n  wifi_country: DE\n",
-		"1: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123), not \"A\"\n" +
+		"1: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123)\n" +
 			"4: cairn.k3s_args[0]: --docker: Cairn has nothing that does this; remove it, or see `cairnctl help k3os`\n" +
 			"4: cairn.k3s_args[1]: --data-dir: Cairn has nothing that does this; remove it, or see `cairnctl help k3os`\n" +
 			"5: cairn.wifi_country: has no effect without cairn.wifi"},
@@ -189,10 +189,10 @@ var badK3OS = []struct{ name, text, want string }{
 	{"member", "cairn: {network: {interfaces: {eth0: {dhcp: true}, bond0: {bond: eth0, dhcp: true}}}}",
 		"1: cairn.network.interfaces.eth0: is a member of bond0; give dhcp and addresses to that"},
 	{"component arguments", "cairn:\n  cluster:\n    kube_apiserver_args: [etcd-servers=x]\n    kubelet_args: [network-plugin=cni, max-pods=many, feature-gates=TTLAfterFinished=true]\n",
-		`3: cairn.cluster.kube_apiserver_args[0]: etcd-servers cannot be set: use cairn.datastore (found "etcd-servers=x")` + "\n" +
-			`4: cairn.cluster.kubelet_args[0]: the kubelet of this release has no argument network-plugin; remove it (found "network-plugin=cni")` + "\n" +
-			`4: cairn.cluster.kubelet_args[1]: max-pods takes a number (found "max-pods=many")` + "\n" +
-			`4: cairn.cluster.kubelet_args[2]: this release of Kubernetes has no feature gate "TTLAfterFinished"; remove it (found "feature-gates=TTLAfterFinished=true")`},
+		`3: cairn.cluster.kube_apiserver_args[0]: etcd-servers cannot be set: use cairn.datastore` + "\n" +
+			`4: cairn.cluster.kubelet_args[0]: the kubelet of this release has no argument network-plugin; remove it` + "\n" +
+			`4: cairn.cluster.kubelet_args[1]: max-pods takes a number` + "\n" +
+			`4: cairn.cluster.kubelet_args[2]: this release of Kubernetes has no feature gate "TTLAfterFinished"; remove it`},
 }
 
 func TestSalvage(t *testing.T) {

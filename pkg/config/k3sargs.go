@@ -126,6 +126,9 @@ func flagNamed(name string) (k3sFlag, bool) {
 	return flag, known
 }
 
+// maxK3sArgs limits the arguments of k3s and their values, each of which is compared with all others.
+const maxK3sArgs = 1000
+
 // k3sArg is one argument with its value, from k3s_args, the environment or k3s's config.yaml.
 type k3sArg struct {
 	at    place
@@ -149,8 +152,8 @@ var entryWord = compiled(`(?:[^\s"']|"[^"]*"|'[^']*'|["'])+`)
 // splitEntry returns the words of an entry such as "server --disable traefik", which a shell split on k3OS. An entry that is a
 // value stays whole. So do the words after an argument up to the next one, because a schedule or a path may have spaces.
 func splitEntry(at place, entry string) (words []k3sArg) {
-	all := entryWord().FindAllString(entry, -1)
-	if len(all) == 0 || !beginsCommandLine(all[0]) {
+	all := entryWord().FindAllString(entry, 2*maxK3sArgs+1)
+	if len(all) == 0 || len(all) > 2*maxK3sArgs || !beginsCommandLine(all[0]) {
 		return []k3sArg{{at: at, value: entry}}
 	}
 	inValue := false
@@ -220,9 +223,10 @@ func (m *merger) k3sEnvironment() (all []k3sArg) {
 	if environment == nil {
 		return nil
 	}
-	for pair := range slices.Chunk(slices.Clone(environment.Content), 2) {
+	var rest []*yaml.Node
+	for pair := range slices.Chunk(environment.Content, 2) {
 		key, value := pair[0].Value, pair[1].Value
-		at := m.at("cairn", "environment", key)
+		at := m.placeOf(pair[1], "cairn.environment."+key)
 		switch name, ok := strings.CutPrefix(key, "K3S_"); {
 		case ok && name != "":
 			if value != "" {
@@ -235,10 +239,10 @@ func (m *merger) k3sEnvironment() (all []k3sArg) {
 		case strings.HasPrefix(key, "INSTALL_K3S_"):
 			m.complain(at, "has no effect: Kubernetes is part of the image; see `cairnctl help upgrade`")
 		default:
-			continue
+			rest = append(rest, pair...)
 		}
-		take(environment, key)
 	}
+	environment.Content = rest
 	return all
 }
 
@@ -257,7 +261,10 @@ func (m *merger) k3sFile(at place, name string, data []byte) (all []k3sArg) {
 			values = pair[1].Content
 		}
 		for _, n := range values {
-			label := fmt.Sprintf("%s:%d: %s: ", name, n.Line, keyText(key))
+			label := fmt.Sprintf("%s:%d: ", name, n.Line)
+			if !mayBeValue(root, text(key, 0), pair[1]) {
+				label += key + ": "
+			}
 			if n.Kind != yaml.ScalarNode || key == "" {
 				m.refuse(at, label+"must be an argument of k3s with a value or a list of values")
 			} else if !empty(n) {
@@ -277,6 +284,10 @@ var otherBooleans = map[string]string{
 // applyK3s adds the keys that the arguments stand for. If a value is given both ways, it must be the same, or a list or
 // mapping that can hold both.
 func (m *merger) applyK3s(args []k3sArg) {
+	if len(args) > maxK3sArgs {
+		m.refuse(args[maxK3sArgs].at, fmt.Sprintf("more than %d arguments of k3s", maxK3sArgs))
+		return
+	}
 	before := len(m.problems)
 	var addresses, snapshots []k3sArg
 	for _, a := range args {
@@ -341,6 +352,10 @@ func (m *merger) applyFlag(a k3sArg, flag k3sFlag) {
 	values := []string{cmp.Or(flag.value, a.value)}
 	if flag.commas {
 		values = strings.Split(a.value, ",")
+	}
+	if m.k3sValues += len(values); m.k3sValues > maxK3sArgs {
+		m.refuse(a.at, fmt.Sprintf("%sthe arguments of k3s have more than %d values", a.label, maxK3sArgs))
+		return
 	}
 	for _, value := range values {
 		if flag.commas {

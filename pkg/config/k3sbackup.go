@@ -108,10 +108,7 @@ func (m *merger) applySnapshots(args snapshotArgs) {
 			m.warn(a.at, a.label+"ignored without --etcd-s3")
 		}
 	}
-	c, err := decode(m.root)
-	if err != nil {
-		return // finish reports the error
-	}
+	c := new(decode[Config](m.root))
 	first, b := args[0], args.backup(c.Cairn.Environment)
 	if b.Schedule == ManualBackups && !b.HasTarget() && !c.Cairn.Backup.HasTarget() {
 		return // no backups are wanted, and none are made

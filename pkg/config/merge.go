@@ -66,19 +66,37 @@ func (m *merger) all(sources []Source) (*Config, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	if p := checkMergedSize(m.root, text); p != nil {
+		p.File = strings.Join(m.names, ", ")
+		return nil, nil, Problems{*p}
+	}
 	return c, text, nil
+}
+
+// checkMergedSize returns a problem if the processes would refuse the merged config file, although each source is within the limits.
+func checkMergedSize(root *yaml.Node, text []byte) *Problem {
+	nodes := 1 // the document
+	walk(root, func(*yaml.Node) { nodes++ })
+	switch {
+	case len(text) > MaxSize:
+		return &Problem{Message: fmt.Sprintf("merged, with a comment for each key, the configuration has %d bytes; at most %d", len(text), MaxSize)}
+	case nodes > maxNodes:
+		return &Problem{Message: fmt.Sprintf("merged, the configuration has more than %d values", maxNodes)}
+	}
+	return nil
 }
 
 // merger merges checked trees. It goes on after a problem with the values that are right, so that one run finds all problems.
 type merger struct {
-	root     *yaml.Node
-	names    []string              // of the sources, in their order
-	files    map[*yaml.Node]string // the source of each value in root; mappings that are merged have none
-	standsIn map[*yaml.Node]string // for a value that translate has made: the path of what the owner wrote
-	k3os     map[string]bool       // sources with k3os: instead of cairn:
-	owners   bool                  // the sources are those of owners, not a machine's merged config file
-	problems Problems
-	warnings Problems
+	root      *yaml.Node
+	names     []string              // of the sources, in their order
+	files     map[*yaml.Node]string // the source of each value in root; mappings that are merged have none
+	standsIn  map[*yaml.Node]string // for a value that translate has made: the path of what the owner wrote
+	k3os      map[string]bool       // sources with k3os: instead of cairn:
+	owners    bool                  // the sources are those of owners, not a machine's merged config file
+	k3sValues int                   // how many values the arguments of k3s had so far
+	problems  Problems
+	warnings  Problems
 }
 
 func newMerger() *merger {
@@ -116,10 +134,7 @@ func (m *merger) read(s Source) (err error) {
 // finish returns the merged configuration, or its problems.
 func (m *merger) finish() (*Config, error) {
 	m.translate()
-	c, err := decode(m.root)
-	if err != nil {
-		return nil, err
-	}
+	c := new(decode[Config](m.root))
 	m.checkMerged(c)
 	if len(m.problems) > 0 {
 		return nil, m.sorted(m.problems)
@@ -142,6 +157,7 @@ func (m *merger) sorted(all Problems) Problems {
 
 // merge merges from into the mapping into. from is of type f and comes from the source name.
 func (m *merger) merge(into, from *yaml.Node, f field, name string) {
+	known := positions(into) // from has no key twice
 	for i := 0; i+1 < len(from.Content); i += 2 {
 		key, value := from.Content[i], from.Content[i+1]
 		child := field{typ: f.typ}
@@ -155,9 +171,9 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 			key.HeadComment = origin(name, key.Line)
 			walk(value, func(n *yaml.Node) { m.files[n] = name })
 		}
-		at := index(into, key.Value)
+		at, there := known[key.Value]
 		switch {
-		case mapping && at < 0:
+		case mapping && !there:
 			fresh := &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}
 			if len(value.Content) == 0 { // no value in it can name the place
 				fresh.Line, m.files[fresh] = key.Line, name
@@ -169,7 +185,7 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 				delete(m.files, into.Content[at+1])
 			}
 			m.merge(into.Content[at+1], value, child, name)
-		case at < 0:
+		case !there:
 			into.Content = append(into.Content, key, value)
 		default:
 			into.Content[at], into.Content[at+1] = key, value

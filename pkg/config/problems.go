@@ -9,7 +9,8 @@ import (
 // ErrNoConfig says that a config file is empty, or has only comments.
 var ErrNoConfig = errors.New("no configuration in it")
 
-// Problem is one mistake in a config file. It never contains a secret.
+// Problem is one mistake in a config file. It names the line and the key. It quotes no value that was refused, because
+// a slip of the hand can put a secret below any key.
 type Problem struct {
 	File    string
 	Line    int    // 0: the source has no lines
@@ -69,7 +70,7 @@ func (p Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// shown quotes and shortens text of the config file for a message.
+// shown quotes and shortens a key, a path or an address for a message.
 func shown(text string) string {
 	const most = 60
 	if len(text) > most {

@@ -18,6 +18,7 @@ type reader struct {
 	part     bool // it reads a part of a mapping: it checks values, but not against each other
 	cairn    bool // the config file has "cairn:"
 	k3os     bool // it has "k3os:" instead
+	unpacked int  // bytes of write_files so far
 	problems Problems
 	warnings Problems
 }
@@ -82,7 +83,7 @@ func (r *reader) object(n *yaml.Node, t reflect.Type, path string) *yaml.Node {
 		}
 		f, ok := lookup(t, key.Value)
 		if !ok {
-			r.complain(key, join(path, keyText(key.Value)), unknown(t, key.Value))
+			r.complain(key, refusedKey(path, n, key, child), unknown(t, key.Value))
 			continue
 		}
 		at := join(path, f.name)
@@ -145,20 +146,20 @@ func (r *reader) table(n *yaml.Node, f field, path string) *yaml.Node {
 		if !r.isKey(key, path) {
 			continue
 		}
+		if message := checks[f.keys](key.Value); message != "" {
+			r.problem(key, refusedKey(path, n, key, child), "bad key: "+message)
+			continue
+		}
 		at := join(path, keyText(key.Value))
 		if first, twice := seen[key.Value]; twice {
 			r.problem(key, at, twiceMessage(key, first))
 			continue
 		}
 		seen[key.Value] = key
-		if message := checks[f.keys](key.Value); message != "" {
-			r.problem(key, at, "bad key: "+message)
-			continue
-		}
 		if empty(child) && f.typ.Elem().Kind() == reflect.String {
 			child = text("", child.Line)
 		}
-		if v := r.value(child, field{typ: f.typ.Elem(), check: f.check, secret: f.secret}, at); v != nil {
+		if v := r.value(child, field{typ: f.typ.Elem(), check: f.check}, at); v != nil {
 			out.Content = append(out.Content, text(key.Value, key.Line), v)
 		}
 	}
@@ -167,7 +168,7 @@ func (r *reader) table(n *yaml.Node, f field, path string) *yaml.Node {
 
 func (r *reader) list(n *yaml.Node, f field, path string) *yaml.Node {
 	out := &yaml.Node{Kind: yaml.SequenceNode, Tag: "!!seq", Line: n.Line}
-	element := field{typ: f.typ.Elem(), check: f.check, secret: f.secret}
+	element := field{typ: f.typ.Elem(), check: f.check}
 	switch {
 	case n.Kind == yaml.SequenceNode:
 		for i, child := range n.Content {
@@ -231,23 +232,12 @@ func (r *reader) scalar(n *yaml.Node, f field, path string) *yaml.Node {
 	if message == "" {
 		return out
 	}
-	if !f.secret && !(strings.Contains(n.Value, "://") && strings.Contains(n.Value, "@")) { // a URL with a password
-		message = withValue(message, n.Value)
-	}
 	if f.check == "sshKey" {
 		r.complain(n, path, message)
 	} else {
 		r.problem(n, path, message)
 	}
 	return nil
-}
-
-// withValue adds the refused value to the message of a check.
-func withValue(message, value string) string {
-	if strings.HasPrefix(message, "must be ") && !strings.Contains(message, "; ") {
-		return message + ", not " + shown(value)
-	}
-	return message + " (found " + shown(value) + ")"
 }
 
 // number matches what YAML also reads as a decimal number: no leading zero, no plus sign.
@@ -280,6 +270,20 @@ func keyText(key string) string {
 		return key
 	}
 	return shown(key)
+}
+
+// refusedKey returns the path of a key of the mapping at path. If the key may be a value, it returns that of the mapping.
+func refusedKey(path string, mapping, key, value *yaml.Node) string {
+	if mayBeValue(mapping, key, value) {
+		return path
+	}
+	return join(path, key.Value)
+}
+
+// mayBeValue reports whether YAML may have taken a value for a key, as in {password:secret} or {password: sec,ret}.
+func mayBeValue(mapping, key, value *yaml.Node) bool {
+	afterComma := mapping.Style&yaml.FlowStyle != 0 && value.ShortTag() == "!!null"
+	return afterComma || !plainKey().MatchString(key.Value)
 }
 
 var plainKey = compiled(`^[A-Za-z0-9_./-]{1,80}$`)

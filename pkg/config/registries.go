@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/url"
 	"reflect"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -103,12 +104,13 @@ func registry(v string) string {
 const wantPrefix = `only a prefix can be added; write {"(.*)": "PREFIX/$1"}`
 
 func checkRegistriesObject(r *reader, n *yaml.Node, path string) {
-	var all Registries
-	if err := n.Decode(&all); err != nil {
-		r.problem(n, path, "not readable")
+	configs := get(n, "configs")
+	if configs == nil {
+		return
 	}
-	for name, c := range all.Configs {
-		at, place := get(get(n, "configs"), name), join(join(path, "configs"), keyText(name))
+	for entry := range slices.Chunk(configs.Content, 2) {
+		name, at := entry[0].Value, entry[1]
+		c, place := decode[Registry](at), join(join(path, "configs"), keyText(name))
 		if name == "*" && c.Auth != (RegistryAuth{}) {
 			r.problem(at, place, "every registry would get this password; name the registry")
 		}
@@ -137,8 +139,7 @@ func parseRegistries(name string, data []byte) (all Registries, err error) {
 	if len(r.problems) > 0 {
 		return all, r.problems
 	}
-	err = tree.Decode(&all)
-	return all, err
+	return decode[Registries](tree), nil
 }
 
 // WithFile adds the registries of k3s's file at path, if that exists. Those of r win. If the file is wrong, it returns r and the error.

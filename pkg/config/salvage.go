@@ -19,10 +19,7 @@ func Salvage(sources []Source) *Config {
 		}
 	}
 	m.translate()
-	c, err := decode(m.root)
-	if err != nil {
-		return &Config{}
-	}
+	c := new(decode[Config](m.root))
 	if all := c.Cairn.Network.Interfaces; len(all) > 0 && strings.Contains(m.problems.Error(), "cairn.network.interfaces") {
 		all[Others] = Interface{DHCP: true} // the one that was dropped may be the uplink
 	}

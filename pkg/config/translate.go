@@ -15,9 +15,8 @@ func (m *merger) translate() {
 	args := slices.Concat(m.k3sArgs(), m.k3sEnvironment())
 	network := newConnman(m)
 	m.rewrite("write_files", func(n *yaml.Node, at place) (keep bool) {
-		var f File
-		_ = n.Decode(&f) // the reader has checked it
-		data, _ := f.Data()
+		f := decode[File](n)
+		data, _ := f.Data() // the reader has checked it
 		dir := path.Dir(f.Path)
 		isYAML := path.Ext(f.Path) == ".yaml" || path.Ext(f.Path) == ".yml"
 		switch {

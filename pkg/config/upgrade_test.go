@@ -28,16 +28,16 @@ var badUpgrade = []struct{ name, text, want string }{
 	{"file of a host", "cairn: {upgrade: {source: 'file://stick/cairn'}}\n", "1: cairn.upgrade.source: " + wantSource},
 	{"relative file", "cairn: {upgrade: {source: 'file:cairn'}}\n", "1: cairn.upgrade.source: " + wantSource},
 	{"source port", "cairn: {upgrade: {source: 'http://a:0/'}}\n", "1: cairn.upgrade.source: " + wantSource},
-	{"channel", "cairn: {upgrade: {channel: ../a}}\n", `1: cairn.upgrade.channel: must be the name of a channel such as stable: at most 32 lower-case letters, digits and -, not "../a"`},
+	{"channel", "cairn: {upgrade: {channel: ../a}}\n", `1: cairn.upgrade.channel: must be the name of a channel such as stable: at most 32 lower-case letters, digits and -`},
 	{"auto without source", "cairn:\n  upgrade:\n    auto: true\n", "3: cairn.upgrade.auto: automatic upgrades need cairn.upgrade.source as well, where releases come from"},
-	{"interval", "cairn: {upgrade: {interval: 1m}}\n", `1: cairn.upgrade.interval: must be a time such as 6h, at least 5m and at most 720h, not "1m"`},
-	{"rate", "cairn: {upgrade: {rate_limit: 500}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + `, not "500"`},
-	{"rate 0", "cairn: {upgrade: {rate_limit: 0kB}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + `, not "0kB"`},
-	{"window empty day", "cairn: {upgrade: {window: {days: [], start: 25:00, duration: 3h}}}\n", `1: cairn.upgrade.window.start: must be a time of day such as 02:00, not "25:00"`},
-	{"window day", "cairn: {upgrade: {window: {days: [monday], start: 02:00, duration: 3h}}}\n", `1: cairn.upgrade.window.days[0]: must be mon, tue, wed, thu, fri, sat or sun, not "monday"`},
+	{"interval", "cairn: {upgrade: {interval: 1m}}\n", `1: cairn.upgrade.interval: must be a time such as 6h, at least 5m and at most 720h`},
+	{"rate", "cairn: {upgrade: {rate_limit: 500}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + ``},
+	{"rate 0", "cairn: {upgrade: {rate_limit: 0kB}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + ``},
+	{"window empty day", "cairn: {upgrade: {window: {days: [], start: 25:00, duration: 3h}}}\n", `1: cairn.upgrade.window.start: must be a time of day such as 02:00`},
+	{"window day", "cairn: {upgrade: {window: {days: [monday], start: 02:00, duration: 3h}}}\n", `1: cairn.upgrade.window.days[0]: must be mon, tue, wed, thu, fri, sat or sun`},
 	{"window days", "cairn: {upgrade: {window: {days: [mon, mon], start: 02:00, duration: 3h}}}\n", "1: cairn.upgrade.window.days[1]: mon is given twice"},
 	{"window without duration", "cairn:\n  upgrade:\n    window: {days: [mon], start: '02:00'}\n", "3: cairn.upgrade.window: needs start, the time of day, and duration; days may be left out"},
-	{"window too long", "cairn: {upgrade: {window: {start: 02:00, duration: 25h}}}\n", `1: cairn.upgrade.window.duration: must be a time such as 3h, at least 10m and at most 24h, not "25h"`},
+	{"window too long", "cairn: {upgrade: {window: {start: 02:00, duration: 25h}}}\n", `1: cairn.upgrade.window.duration: must be a time such as 3h, at least 10m and at most 24h`},
 }
 
 func TestUpgradeDefaults(t *testing.T) {

@@ -50,11 +50,10 @@ func checkWiFiObject(r *reader, n *yaml.Node, path string) {
 }
 
 func checkEnterpriseObject(r *reader, n *yaml.Node, path string) {
-	var e Enterprise
-	err := n.Decode(&e)
+	e := decode[Enterprise](n)
 	onlyCertificate := e.CertFile != "" && e.KeyFile != "" && e.Password == ""
 	switch {
-	case err != nil || e.Method == "" || e.Identity == "":
+	case e.Method == "" || e.Identity == "":
 		r.problem(n, path, "needs method and identity")
 	case e.CAFile == "" && e.ServerName == "":
 		r.problem(n, path, "needs ca_file or server_name; without them any access point could pose as this network")
