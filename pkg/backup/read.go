@@ -31,8 +31,15 @@ var (
 	ErrDamaged  = errors.New("the backup is damaged or cut short")
 )
 
-// maxEssentials bounds the entries that Open keeps in memory, in bytes.
-const maxEssentials = 16 << 20
+// Limits of the entries that Open keeps in memory, in bytes. A few bytes of zstd unpack to any size.
+const (
+	maxEssentials = 16 << 20  // all together
+	maxHeader     = 4 << 20   // also that of the configuration
+	maxKeyFile    = 256 << 10 // also that of the membership
+)
+
+// maxListed limits each list of the Header.
+const maxListed = 10_000
 
 // Reader reads a backup from front to back.
 type Reader struct {
@@ -42,7 +49,8 @@ type Reader struct {
 	Membership *membership.Membership
 	Keys       ClusterKeys
 
-	stream  io.Reader // decrypted and decompressed
+	volumes map[string]Volume // those of Header, by name
+	stream  io.Reader         // decrypted and decompressed
 	archive *tar.Reader
 	next    *tar.Header // the first entry that Open did not take; nil at the end
 }
@@ -142,7 +150,11 @@ func (b *Reader) readEssentials() error {
 			return b.takeEssentials(files)
 		}
 		const perEntry = 512
-		if left -= min(b.next.Size, maxEssentials) + perEntry; left < 0 {
+		limit := int64(maxKeyFile)
+		if b.next.Name == headerEntry || b.next.Name == configEntry {
+			limit = maxHeader
+		}
+		if left -= min(b.next.Size, limit) + perEntry; left < 0 || b.next.Size > limit {
 			return fmt.Errorf("%w: %s is too large", ErrNotBackup, b.next.Name)
 		}
 		data, err := io.ReadAll(b.archive)
@@ -158,13 +170,19 @@ func isEssential(name string) bool {
 }
 
 func (b *Reader) takeEssentials(files map[string][]byte) (err error) {
+	if err := checkHeaderSize(files[headerEntry]); err != nil {
+		return fmt.Errorf("%w: %w", ErrNotBackup, err)
+	}
 	if json.Unmarshal(files[headerEntry], &b.Header) != nil {
 		return ErrNotBackup
 	}
 	if err := b.Header.check(); err != nil {
 		return err
 	}
-	b.Config = files[configEntry]
+	b.Config, b.volumes = files[configEntry], map[string]Volume{}
+	for _, v := range b.Header.Volumes {
+		b.volumes[v.Name] = v
+	}
 	if !b.Header.Cluster {
 		return nil
 	}
@@ -181,6 +199,35 @@ func (b *Reader) takeEssentials(files map[string][]byte) (err error) {
 	}
 	return nil
 }
+
+// checkHeaderSize returns an error if the JSON of a Header is beyond the limits. It takes no memory for the entries of its lists.
+func checkHeaderSize(data []byte) error {
+	if len(data) > maxHeader {
+		return fmt.Errorf("%s has more than %d MiB", headerEntry, maxHeader>>20)
+	}
+	var lists struct{ Members, Volumes, Warnings shortList }
+	if err := json.Unmarshal(data, &lists); err != nil {
+		return fmt.Errorf("%s: %w", headerEntry, err)
+	}
+	return nil
+}
+
+// shortList takes any JSON array of at most maxListed entries.
+type shortList struct{}
+
+func (shortList) UnmarshalJSON(data []byte) error {
+	var entries []skipped
+	err := json.Unmarshal(data, &entries)
+	if len(entries) > maxListed {
+		return fmt.Errorf("it lists more than %d volumes, members or warnings", maxListed)
+	}
+	return err
+}
+
+// skipped takes any JSON value.
+type skipped struct{}
+
+func (skipped) UnmarshalJSON([]byte) error { return nil }
 
 func (h Header) check() error {
 	if h.Format > format {
@@ -227,6 +274,8 @@ func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c C
 		case strings.HasPrefix(name, StaticDir+"/"):
 			c.Static++
 			err = b.save(dir)
+		case name == StoreEntry && b.next.Size != b.Header.StoreBytes: // a restore has made sure of room for those
+			err = fmt.Errorf("%w: %s has %d bytes instead of %d", ErrDamaged, name, b.next.Size, b.Header.StoreBytes)
 		case name == StoreEntry:
 			err = b.save(dir)
 		default:
@@ -260,15 +309,15 @@ func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c C
 
 func (b *Reader) passVolume(volume VolumeFunc, seen map[string]bool) error {
 	volumeName, inside, _ := strings.Cut(strings.TrimPrefix(b.next.Name, VolumesDir+"/"), "/")
-	at := slices.IndexFunc(b.Header.Volumes, func(v Volume) bool { return v.Name == volumeName })
-	if at < 0 {
+	v, listed := b.volumes[volumeName]
+	if !listed {
 		return fmt.Errorf("%w: it has an entry %q", ErrNotBackup, b.next.Name)
 	}
 	seen[volumeName] = true
 	if volume == nil {
 		return nil
 	}
-	return volume(b.Header.Volumes[at], path.Clean(inside), b.next, b.archive)
+	return volume(v, path.Clean(inside), b.next, b.archive)
 }
 
 // save writes the current entry as a file below dir.

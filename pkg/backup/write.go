@@ -74,6 +74,9 @@ func Write(ctx context.Context, w io.Writer, to Keys, s Source) (Summary, error)
 
 func (s Source) write(ctx context.Context, w *tar.Writer) error {
 	header, err := json.MarshalIndent(s.Header, "", "  ")
+	if err == nil {
+		err = checkHeaderSize(header)
+	}
 	if err != nil {
 		return err
 	}
