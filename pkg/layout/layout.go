@@ -29,6 +29,8 @@ const (
 	StaticPodDir = StateDir + "/pod-manifests"
 	// TempDir is for temporary files that may be large: on a machine, /tmp and root's home are in memory.
 	TempDir = "/var/tmp"
+	// ScratchPattern names, for os.MkdirTemp, a directory in TempDir that the next boot removes.
+	ScratchPattern = "cairn-scratch-*"
 )
 
 // Paths in memory. Each boot begins without them.

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
+	"github.com/cairn-os/cairn/pkg/boot/leftover"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config/generation"
 	"github.com/cairn-os/cairn/pkg/config/sources"
@@ -95,6 +96,15 @@ func persistent() []mount.Mount {
 		{Source: "/var/srv", Target: "/srv", Flags: unix.MS_BIND},
 		{Source: "/var/data", Target: "/data", Flags: unix.MS_BIND},
 	}
+}
+
+// removeLeftovers frees the room of files that a power cut has left unfinished.
+func (m *machine) removeLeftovers(context.Context) error {
+	removed, err := leftover.Remove("/")
+	for _, path := range removed {
+		m.log.Printf("removed the unfinished %s", path)
+	}
+	return err
 }
 
 // makeDirectories makes the directories and links that every boot needs.

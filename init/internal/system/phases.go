@@ -72,6 +72,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "reset", Run: m.reset, Timeout: resetTimeout},
 		{Name: "format", Run: m.migration.check, Timeout: time.Minute},
 		{Name: "encryption", Run: m.encryptData, Timeout: resetTimeout, RunWhen: hardware},
+		{Name: "leftovers", Run: m.removeLeftovers, Timeout: time.Minute, Policy: sequence.Report},
 		{Name: "restore", Run: m.restoreFiles, Timeout: 2 * time.Minute},
 		{Name: "clock", Run: m.clock.restore, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "directories", Run: m.makeDirectories, Timeout: time.Minute},

@@ -122,6 +122,8 @@ func Fetch(ctx context.Context, t Target, name, path string) error {
 	if _, err := os.Lstat(path); err == nil {
 		return &os.PathError{Op: "create", Path: path, Err: os.ErrExist}
 	}
-	_ = os.Remove(path + partialSuffix) // of a fetch that was cut off; Put reports if it is still there
-	return folder{filepath.Dir(path), func() {}}.Put(ctx, filepath.Base(path), func(w io.Writer) error { return t.Get(ctx, name, w) })
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	return atomicfile.Create(path, func(f *os.File) error { return t.Get(ctx, name, &flusher{ctx: ctx, file: f, progress: func() {}}) })
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/filetree"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
@@ -94,7 +95,7 @@ func backupCommand(n node) *cobra.Command {
 		}
 		hostname, _ := os.Hostname() // it cannot fail on Linux
 		r.File = cmp.Or(file, filepath.Join(n.root, layout.TempDir, backup.FileName(hostname, time.Now())))
-		return r, createFile(r.File, write)
+		return r, atomicfile.Create(r.File, func(f *os.File) error { return write(f) })
 	}, printBackup)
 }
 

@@ -47,7 +47,7 @@ func backupVerifyCommand() *cobra.Command {
 			return v, err
 		}
 		defer b.close()
-		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), layout.TempDir), "cairn-verify-")
+		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), layout.TempDir), layout.ScratchPattern)
 		if err != nil {
 			return v, err
 		}

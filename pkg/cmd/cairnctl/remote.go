@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/cluster/remote"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 const (
@@ -83,7 +84,7 @@ func runOn(ctx context.Context, client remote.Client, node string, std streams, 
 	var err error
 	if file == "" {
 		err = run(std.out)
-	} else if err = createFile(file, run); err == nil {
+	} else if err = atomicfile.Create(file, func(f *os.File) error { return run(f) }); err == nil {
 		err = printSaved(std.out, line, file)
 	}
 	switch {

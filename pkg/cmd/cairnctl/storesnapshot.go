@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -68,7 +69,7 @@ func (n node) takes(cmd *cobra.Command, file func(args []string) string) *cobra.
 			if to == "" {
 				return nil
 			}
-			if err := createFile(to, func(w io.Writer) error { return c.Download(ctx, taken, w) }); err != nil {
+			if err := atomicfile.Create(to, func(w *os.File) error { return c.Download(ctx, taken, w) }); err != nil {
 				return finding{err}
 			}
 			copied = to

@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/support"
 )
@@ -166,7 +167,7 @@ func saveBundle(cmd *cobra.Command, b support.Bundle, path string) error {
 	}
 	path, err := filepath.Abs(path)
 	if err == nil {
-		err = createFile(path, func(w io.Writer) error { return writeBundle(cmd, b, w) })
+		err = atomicfile.Create(path, func(w *os.File) error { return writeBundle(cmd, b, w) })
 	}
 	if err != nil {
 		return fmt.Errorf("save the bundle: %w", err)
