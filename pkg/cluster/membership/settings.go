@@ -129,7 +129,7 @@ func (s Settings) Validate() error {
 		}
 	}
 	if !slices.Contains([]string{"vxlan", "host-gw", "wireguard", "none"}, s.Flannel) {
-		return fmt.Errorf("%s %q is not vxlan, host-gw, wireguard or none", keyFlannel, s.Flannel)
+		return fmt.Errorf("%s %q is not vxlan, host-gw, wireguard or none", KeyFlannel, s.Flannel)
 	}
 	if s.ClusterDomain == "" || strings.ContainsAny(s.ClusterDomain, " /:\n") || len(s.ClusterDomain) > 253 {
 		return fmt.Errorf("%s %q is not a domain", keyDomain, s.ClusterDomain)
@@ -144,7 +144,7 @@ func (s Settings) Validate() error {
 const (
 	keyPods     = "cairn.cluster.pod_cidr"
 	keyServices = "cairn.cluster.service_cidr"
-	keyFlannel  = "cairn.cluster.flannel"
+	KeyFlannel  = "cairn.cluster.flannel"
 	keyDomain   = "cairn.cluster.cluster_domain"
 	// KeyDatastore is the one key for which a machine cannot take over the cluster's value: after a Conflict it must not join.
 	KeyDatastore = "cairn.datastore"
@@ -188,7 +188,7 @@ func (s Settings) Conflicts(own Settings) []Conflict {
 	}
 	add(keyPods, list(own.PodCIDRs), list(s.PodCIDRs))
 	add(keyServices, list(own.ServiceCIDRs), list(s.ServiceCIDRs))
-	add(keyFlannel, own.Flannel, s.Flannel)
+	add(KeyFlannel, own.Flannel, s.Flannel)
 	add(keyDomain, own.ClusterDomain, s.ClusterDomain)
 	add(KeyDatastore, own.Datastore.String(), s.Datastore.String())
 	return all

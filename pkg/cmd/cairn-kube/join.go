@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -17,7 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/nodecert"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/change"
 	"github.com/cairn-os/cairn/pkg/layout"
 )
 
@@ -32,6 +31,7 @@ func (d *daemon) runJoin(ctx context.Context) error {
 	if !d.member {
 		d.awaitClock(ctx)
 	}
+	d.problems.Set("settings", change.Ignored("/", d.cfg)...)
 	o, err := d.joiner(ctx)
 	if err != nil {
 		return err
@@ -39,6 +39,7 @@ func (d *daemon) runJoin(ctx context.Context) error {
 	if err := o.Run(ctx); err != nil {
 		return err // also when it was told to stop: what waits for it must not start
 	}
+	d.problems.Set("settings", change.Ignored("/", d.cfg)...) // it may have joined meanwhile
 	d.status("")
 	if err := d.ready(); err != nil || o.Role != membership.Witness {
 		return err
@@ -57,7 +58,7 @@ func (d *daemon) joiner(ctx context.Context) (join.Joiner, error) {
 		Machine:   join.Machine{Role: role, Node: d.name, Dir: layout.StateDir, Floor: d.floor, Life: c.Life(), Log: d.log},
 		ServerURL: d.cfg.Cairn.ServerURL, Token: d.cfg.Cairn.Token, Addresses: addresses,
 		SANs:     slices.Concat(nodeaddress.Names(d.name), c.TLSSANs),
-		Settings: wantedSettings(d.cfg, role), Version: version.Get().GitVersion, Clock: newMachineClock(), Status: d.status,
+		Settings: change.Settings(d.cfg, role), Version: version.Get().GitVersion, Clock: newMachineClock(), Status: d.status,
 	}
 	o.ObtainNode = func(ctx context.Context, bootstrap tls.Certificate, servers []string, s membership.Settings) error {
 		return d.obtainNode(ctx, bootstrap, servers, s)
@@ -173,32 +174,4 @@ func (d *daemon) servers() []string {
 		return all
 	}
 	return append(slices.Clone(all), joined)
-}
-
-// wantedSettings are the cluster's settings as the machine's own configuration has them, as far as it does. A server always
-// says where it keeps the cluster's state.
-func wantedSettings(cfg *config.Config, role membership.Role) *membership.Settings {
-	c := cfg.Cairn.Cluster
-	s := membership.Settings{PodCIDRs: c.PodCIDRs(), ServiceCIDRs: c.ServiceCIDRs(), Flannel: c.FlannelBackend()}
-	if role == membership.Server {
-		s.Datastore = datastore(cfg.Cairn.Datastore)
-	}
-	noNetworks := len(s.PodCIDRs) == 0 && len(s.ServiceCIDRs) == 0
-	if noNetworks && s.Flannel == "" && s.Datastore == "" {
-		return nil
-	}
-	return &s
-}
-
-// datastore is the kind of a datastore whose endpoint has been checked.
-func datastore(d config.Datastore) membership.Datastore {
-	switch kind := d.Kind(); {
-	case kind == config.Own:
-		return membership.OwnStore
-	case kind == config.Etcd:
-		return membership.Etcd
-	case strings.HasPrefix(d.Endpoint, "mysql:"):
-		return membership.MySQL
-	}
-	return membership.Postgres
 }

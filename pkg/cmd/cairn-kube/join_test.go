@@ -9,8 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	"github.com/cairn-os/cairn/pkg/config"
 )
 
 func TestMachineClock(t *testing.T) {
@@ -54,26 +52,5 @@ func TestMachineClock(t *testing.T) {
 	c.set = func(*unix.Timeval) error { return unix.EPERM }
 	if err := c.Set(at); !errors.Is(err, unix.EPERM) {
 		t.Errorf("Set without the right to = %v", err)
-	}
-}
-
-func TestWantedDatastore(t *testing.T) {
-	for endpoint, want := range map[string]membership.Datastore{
-		"":                              membership.OwnStore,
-		"https://a:2379,https://b:2379": membership.Etcd,
-		"http://a:2379":                 membership.Etcd,
-		"postgres://u:p@db/shop":        membership.Postgres,
-		"postgresql://u:p@db/shop":      membership.Postgres,
-		"mysql://u:p@tcp(db:3306)/shop": membership.MySQL,
-	} {
-		cfg := &config.Config{}
-		cfg.Cairn.Datastore.Endpoint = endpoint
-		s := wantedSettings(cfg, membership.Server)
-		if s == nil || s.Datastore != want {
-			t.Errorf("settings of a server with the datastore %q = %v; want %q", endpoint, s, want)
-		}
-		if s := wantedSettings(cfg, membership.Agent); s != nil {
-			t.Errorf("settings of an agent = %v; want none", s)
-		}
 	}
 }

@@ -107,6 +107,9 @@ func (a *applier) plan(cmd *cobra.Command, args []string) (p change.Plan, err er
 	if err != nil {
 		return p, err
 	}
+	if err := change.Check(a.root, from, to); err != nil && a.before.Idle == "" { // an idle machine runs with only a part of its files
+		return p, fmt.Errorf("nothing is changed:\n%w", err)
+	}
 	p = change.Between(from, to)
 	p.Restart = slices.DeleteFunc(p.Restart, func(name string) bool {
 		return !slices.ContainsFunc(st.Processes, func(p status.Process) bool { return p.Name == name })
