@@ -15,6 +15,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/network"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/ownaddress"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/layout"
 )
@@ -119,7 +120,7 @@ func (m *machine) loadFirewall(ctx context.Context) error {
 func (m *machine) startNetwork(ctx context.Context) error {
 	n, err := network.New(m.config.Cairn.Network, network.Options{
 		Logger: consoleLogger(m.log.Printf), Hostname: m.hostname, FallbackDNS: m.config.Cairn.DNSNameservers,
-		LeaseDir: leaseDir, WiFi: len(m.config.Cairn.WiFi) > 0,
+		LeaseDir: leaseDir, AddressFile: ownaddress.Path, WiFi: len(m.config.Cairn.WiFi) > 0,
 	})
 	if err != nil {
 		return err

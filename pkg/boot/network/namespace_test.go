@@ -285,7 +285,7 @@ func testOptions(t *testing.T) Options {
 	dir := t.TempDir()
 	return Options{
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), Hostname: "till-07", FallbackDNS: []string{"203.0.113.53"},
-		ResolvConf: filepath.Join(dir, "resolv.conf"), LeaseDir: filepath.Join(dir, "leases"),
+		ResolvConf: filepath.Join(dir, "resolv.conf"), LeaseDir: filepath.Join(dir, "leases"), AddressFile: filepath.Join(dir, "addresses"),
 	}
 }
 

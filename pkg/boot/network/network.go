@@ -24,6 +24,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/dhcp"
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
+	"github.com/cairn-os/cairn/pkg/cluster/ownaddress"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
@@ -42,6 +43,8 @@ type Options struct {
 	// LeaseDir keeps the last lease of each interface, as <interface>.json, for boots without a DHCP server; "":
 	// none.
 	LeaseDir string
+	// AddressFile gets the addresses of the configuration and of the leases; see package ownaddress. "": none.
+	AddressFile string
 	// FallbackAfter is how long a boot waits before it uses a kept lease, and how long a cable may be out before
 	// another interface of the same network takes over; 0: 10 s.
 	FallbackAfter time.Duration
@@ -58,6 +61,8 @@ type Network struct {
 
 	overdue <-chan time.Time // receives when FallbackAfter is over
 	late    bool             // FallbackAfter is over; owned by Run
+
+	written []netip.Addr // to AddressFile; owned by Run
 
 	isReady bool          // owned by Run
 	ready   chan struct{} // closed when the machine can be reached
@@ -410,8 +415,9 @@ func (n *Network) apply(p *port, old, now *dhcp.Lease) {
 	}
 }
 
-// publish copies the ports for other goroutines.
+// publish copies the ports for other goroutines, and their addresses for other processes.
 func (n *Network) publish() {
+	n.writeAddresses()
 	var all []managed
 	for _, p := range n.ports {
 		all = append(all, managed{p.index, p.name, p.String(), p.plan.name, p.lease, p.ipv6, p.carrier, p.lease != nil && !p.fallback})
@@ -420,6 +426,23 @@ func (n *Network) publish() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.managed = all
+}
+
+// writeAddresses brings AddressFile up to date.
+func (n *Network) writeAddresses() {
+	var all []netip.Addr
+	for _, p := range n.ports {
+		all = append(all, p.ownAddresses()...)
+	}
+	slices.SortFunc(all, netip.Addr.Compare)
+	if n.options.AddressFile == "" || slices.Equal(all, n.written) {
+		return
+	}
+	if err := ownaddress.Write(n.options.AddressFile, all); err != nil {
+		n.options.Logger.Error("the node may take an address that other software has added", "error", err)
+		return
+	}
+	n.written = all
 }
 
 func (n *Network) snapshot() []managed {

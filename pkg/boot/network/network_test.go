@@ -80,6 +80,9 @@ func TestDHCP(t *testing.T) {
 	if got, want := read(t, o.ResolvConf), "search store.example\nnameserver 192.0.2.53\n"; !strings.HasSuffix(got, want) {
 		t.Errorf("resolv.conf = %q; want it to end in %q", got, want)
 	}
+	if got, want := read(t, o.AddressFile), "192.0.2.7\n"; got != want {
+		t.Errorf("own addresses = %q; want %q", got, want)
+	}
 	if got := read(t, filepath.Join(o.LeaseDir, "eth0.json")); !strings.Contains(got, `"address": "192.0.2.7/24"`) {
 		t.Errorf("saved lease: %s", got)
 	}
@@ -251,6 +254,9 @@ func TestStatic(t *testing.T) {
 		eventually(t, "IPv6 address past duplicate detection", func() bool {
 			return slices.Equal(prefixes(n.Addresses()), []string{"192.0.2.7/24", "2001:db8::7/64"})
 		})
+		if got, want := read(t, o.AddressFile), "192.0.2.7\n2001:db8::7\n"; got != want {
+			t.Errorf("own addresses = %q; want %q", got, want)
+		}
 		if link, err := netlink.LinkByName("eth0"); err != nil || link.Attrs().MTU != 1300 {
 			t.Errorf("MTU %v, %v; want 1300", link, err)
 		}

@@ -51,6 +51,20 @@ func (p *port) String() string {
 	return p.plan.String()
 }
 
+// ownAddresses returns those of the configuration and of the leases.
+func (p *port) ownAddresses() (all []netip.Addr) {
+	for _, a := range p.plan.addresses {
+		all = append(all, a.Addr())
+	}
+	if p.lease != nil {
+		all = append(all, p.lease.Address.Addr())
+	}
+	if p.ipv6.Address.IsValid() {
+		all = append(all, p.ipv6.Address)
+	}
+	return all
+}
+
 func (p *port) stop() {
 	if p.cancel != nil {
 		p.cancel()

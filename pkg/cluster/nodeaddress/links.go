@@ -1,16 +1,15 @@
 package nodeaddress
 
 import (
-	"bufio"
-	"bytes"
-	"encoding/hex"
-	"fmt"
+	"errors"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 )
 
 // link is a network interface with its addresses.
@@ -28,10 +27,16 @@ type link struct {
 type address struct {
 	netip.Addr
 	avoid bool
+	own   bool // it is from the configuration, a DHCP server or an IPv6 router
 }
 
 func (l link) has(a netip.Addr) bool {
 	return l.up && slices.ContainsFunc(l.addresses, func(b address) bool { return b.Addr == a })
+}
+
+// foreign reports whether other software has added a beside the machine's own address. Such an address may move to another machine.
+func (l link) foreign(a address) bool {
+	return !a.own && slices.ContainsFunc(l.addresses, func(b address) bool { return b.own && b.Is4() == a.Is4() && b.IsGlobalUnicast() })
 }
 
 // podLink reports whether an interface belongs to the pod network or is a tunnel. Not every machine can reach an address
@@ -45,28 +50,27 @@ func podLink(name string) bool {
 	return false
 }
 
-// readLinks asks the kernel for all interfaces.
-func readLinks() ([]link, error) {
+// readLinks asks the kernel for all interfaces. own are the addresses that init has added.
+func readLinks(own []netip.Addr) ([]link, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, err
 	}
-	// A kernel without IPv6 has no such file, and no such addresses.
-	data, _ := os.ReadFile("/proc/net/if_inet6")
-	avoid := avoidedAddresses(data)
+	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
+	for tries := 0; errors.Is(err, netlink.ErrDumpInterrupted) && tries < 10; tries++ { // pods come and go
+		addresses, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
+	}
+	if err != nil {
+		return nil, err
+	}
 	var links []link
 	for _, i := range interfaces {
 		l := link{name: i.Name, up: i.Flags&net.FlagUp != 0, loopback: i.Flags&net.FlagLoopback != 0}
 		alias, _ := os.ReadFile("/sys/class/net/" + i.Name + "/ifalias") // init sets it
 		l.alias = strings.TrimSpace(string(alias))
-		addrs, err := i.Addrs()
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", i.Name, err)
-		}
-		for _, a := range addrs {
-			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				ip := p.Addr().Unmap()
-				l.addresses = append(l.addresses, address{ip, avoid[ip]})
+		for _, a := range addresses {
+			if a.LinkIndex == i.Index {
+				l.addresses = append(l.addresses, newAddress(a, own))
 			}
 		}
 		links = append(links, l)
@@ -74,31 +78,14 @@ func readLinks() ([]link, error) {
 	return links, nil
 }
 
-// Flags of addresses in linux/if_addr.h.
-const (
-	flagTemporary  = 0x01
-	flagDADFailed  = 0x08
-	flagDeprecated = 0x20
-)
-
-// avoidedAddresses reads which addresses to avoid from the text of /proc/net/if_inet6. Its lines hold address, index, prefix
-// length, scope and flags in hexadecimal, then the interface's name.
-func avoidedAddresses(text []byte) map[netip.Addr]bool {
-	all := make(map[netip.Addr]bool)
-	for lines := bufio.NewScanner(bytes.NewReader(text)); lines.Scan(); {
-		fields := strings.Fields(lines.Text())
-		if len(fields) != 6 {
-			continue
-		}
-		raw, err := hex.DecodeString(fields[0])
-		if err != nil {
-			continue
-		}
-		a, ok := netip.AddrFromSlice(raw)
-		flags, err := strconv.ParseUint(fields[4], 16, 32)
-		if ok && err == nil && flags&(flagTemporary|flagDADFailed|flagDeprecated) != 0 {
-			all[a] = true
-		}
+func newAddress(a netlink.Addr, own []netip.Addr) address {
+	ip, _ := netip.AddrFromSlice(a.IP) // the kernel gives 4 or 16 bytes
+	ip = ip.Unmap()
+	avoid := unix.IFA_F_DEPRECATED | unix.IFA_F_DADFAILED
+	if ip.Is6() {
+		avoid |= unix.IFA_F_TEMPORARY // for IPv4 this bit says "secondary"
 	}
-	return all
+	bits, _ := a.Mask.Size()
+	fromRouter := ip.Is6() && bits == 64 && a.Flags&unix.IFA_F_PERMANENT == 0
+	return address{Addr: ip, avoid: a.Flags&avoid != 0, own: fromRouter || slices.Contains(own, ip)}
 }

@@ -17,6 +17,7 @@ import (
 
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
+	"github.com/cairn-os/cairn/pkg/cluster/ownaddress"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -47,11 +48,15 @@ func (e *missingError) Is(target error) bool { return target == ErrNone }
 
 // Candidates returns the machine's addresses that others can reach, the best first: the configured ones, at most one of
 // each family, in their order; then the one on the default route, the others of its interface, and the rest. It leaves
-// out addresses of the pod network, and deprecated or temporary ones when there is a better one of their family. It fails
-// with ErrNone when the machine has no such address or lacks a configured one. Unless iface is "", the addresses that are
-// not configured come from that interface only.
+// out addresses of the pod network, those that other software has added beside the machine's own, and deprecated or temporary
+// ones when there is a better one of their family. It fails with ErrNone when the machine has no such address or lacks a
+// configured one. Unless iface is "", the addresses that are not configured come from that interface only.
 func Candidates(iface string, configured ...netip.Addr) ([]netip.Addr, error) {
-	links, err := readLinks()
+	own, err := ownaddress.Read(ownaddress.Path)
+	if err != nil {
+		return nil, err
+	}
+	links, err := readLinks(own)
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -165,14 +170,16 @@ func reachable(links []link, first netip.Addr) []netip.Addr {
 			continue
 		}
 		for _, a := range l.addresses {
-			c := candidate{a, 2}
+			c := candidate{a, 3}
 			switch {
-			case !a.IsGlobalUnicast():
+			case !a.IsGlobalUnicast() || l.foreign(a):
 				continue
 			case a.Addr == first:
 				c.rank = 0
 			case l.has(first):
 				c.rank = 1
+			case a.own:
+				c.rank = 2
 			}
 			candidates = append(candidates, c)
 		}

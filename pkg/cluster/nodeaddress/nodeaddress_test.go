@@ -2,12 +2,16 @@ package nodeaddress
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+	"github.com/vishvananda/netlink"
+
+	"github.com/cairn-os/cairn/hack/netspace"
 )
 
 var sameAddr = cmp.Comparer(func(x, y netip.Addr) bool { return x == y })
@@ -34,8 +38,8 @@ func TestOrder(t *testing.T) {
 	down := up("eth2", "192.0.2.66")
 	down.up = false
 	deprecated := up("eth0", "192.0.2.1")
-	deprecated.addresses = append(deprecated.addresses, address{addrs("2001:db8::a")[0], true}, address{addrs("2001:db8::b")[0], false})
-	old := link{name: "eth0", up: true, addresses: []address{{addrs("2001:db8::a")[0], true}}}
+	deprecated.addresses = append(deprecated.addresses, address{Addr: addrs("2001:db8::a")[0], avoid: true}, address{Addr: addrs("2001:db8::b")[0]})
+	old := link{name: "eth0", up: true, addresses: []address{{Addr: addrs("2001:db8::a")[0], avoid: true}}}
 	plain := []link{
 		lo, up("eth1", "198.51.100.1", "fe80::1"), up("eth0", "192.0.2.1", "2001:db8::1", "fe80::2"),
 		up("cni0", "10.42.0.1"), up("flannel.1", "10.42.0.0"), up("flannel-wg", "10.42.0.0"), up("wg0", "10.9.0.1"), up("veth12ab", "10.1.1.1"), down,
@@ -111,24 +115,49 @@ func TestCandidates(t *testing.T) {
 	}
 }
 
-func TestAvoidedAddresses(t *testing.T) {
-	got := avoidedAddresses([]byte(`00000000000000000000000000000001 01 80 10 80       lo
-20010db8000000000000000000000001 02 40 00 00     eth0
-20010db8000000000000000000000002 02 40 00 01     eth0
-20010db8000000000000000000000003 02 40 00 20     eth0
-20010db8000000000000000000000004 02 40 00 c8     eth0
-20010db8000000000000000000000005 02 40 00 40     eth0
-nonsense
-`))
-	want := map[netip.Addr]bool{}
-	for _, a := range addrs("2001:db8::2", "2001:db8::3", "2001:db8::4") {
-		want[a] = true
-	}
-	if d := cmp.Diff(want, got); d != "" {
-		t.Errorf("avoidedAddresses (-want +got): %s", d)
-	}
-	if got := avoidedAddresses(nil); len(got) != 0 {
-		t.Errorf("without IPv6: %v; want none", got)
+// TestAddressesOfOthers has the kernel list an interface on which other software was first.
+func TestAddressesOfOthers(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		own, want []netip.Addr
+	}{
+		{"configured or leased", addrs("192.0.2.7", "2001:db8::7"), addrs("192.0.2.7", "2001:db8::5", "2001:db8::7")},
+		{"none of IPv4", nil, addrs("192.0.2.100", "192.0.2.101", "192.0.2.7", "2001:db8::5")},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var links []link
+			if err := netspace.New(t).Do(func() (err error) {
+				card := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0", Flags: net.FlagUp}, PeerName: "veth0"}
+				err = netlink.LinkAdd(card)
+				add := func(prefix string, valid, preferred int) {
+					a, _ := netlink.ParseAddr(prefix)
+					a.ValidLft, a.PreferedLft = valid, preferred
+					err = errors.Join(err, netlink.AddrAdd(card, a))
+				}
+				add("192.0.2.99/32", 600, 0) // cairn.cluster.virtual_ip
+				add("192.0.2.100/32", 0, 0)
+				add("192.0.2.101/24", 0, 0)
+				add("192.0.2.7/24", 0, 0)
+				add("2001:db8::7/64", 0, 0)
+				add("2001:db8::6/64", 600, 0)   // a router has withdrawn it
+				add("2001:db8::5/64", 600, 600) // from a router
+				add("2001:db8::100/128", 600, 600)
+				add("2001:db8::101/64", 0, 0)
+				if err == nil {
+					links, err = readLinks(tt.own)
+				}
+				return err
+			}); err != nil {
+				t.Fatal(err)
+			}
+			got, err := order(only(links, ""), netip.MustParseAddr("192.0.2.100"), nil)
+			if !slices.Equal(got, tt.want) {
+				t.Errorf("candidates = %v, %v; want %v", got, err, tt.want)
+			}
+			if got, err := order(only(links, ""), netip.Addr{}, addrs("192.0.2.101")); err != nil || got[0].String() != "192.0.2.101" {
+				t.Errorf("with node_ip the candidates are %v, %v; want that address first", got, err)
+			}
+		})
 	}
 }
 

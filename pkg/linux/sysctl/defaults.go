@@ -13,6 +13,7 @@ func Defaults() []Setting {
 		{Key: "net.ipv6.conf.all.forwarding", Value: "1", Why: "the same for IPv6", Optional: true},
 		{Key: "net.ipv4.conf.all.rp_filter", Value: "0", Why: "strict reverse path filtering drops overlay traffic"},
 		{Key: "net.ipv4.conf.default.rp_filter", Value: "0", Why: "the same for links made later"},
+		{Key: "net.ipv4.conf.all.promote_secondaries", Value: "1", Why: "software that removes its address must not take the machine's along"},
 		{Key: "net.bridge.bridge-nf-call-iptables", Value: "1", Why: "service traffic between pods of one bridge passes the firewall", Optional: true},
 		{Key: "net.bridge.bridge-nf-call-ip6tables", Value: "1", Why: "the same for IPv6", Optional: true},
 		{Key: "net.core.somaxconn", Value: "4096", Why: "backlog of busy services"},
