@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/config"
-	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
@@ -75,8 +74,7 @@ func nextSources(root string) ([]config.Source, []string, error) {
 	if _, err := os.Stat(filepath.Join(root, sources.Dir)); err != nil {
 		return nil, nil, usageError{errors.New("name the files to check, or run this as root on a Cairn machine")}
 	}
-	line, _ := cmdline.Read(filepath.Join(root, cmdline.Path)) // empty if it cannot be read
-	return sources.Find(root, line)
+	return sources.Next(root)
 }
 
 func readSources(files []string) ([]config.Source, error) {

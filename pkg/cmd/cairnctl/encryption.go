@@ -14,9 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
-	"github.com/cairn-os/cairn/pkg/linux/mount"
 )
 
 var errNotEncrypted = errors.New("this machine is not encrypted; see `cairnctl help encryption`")
@@ -77,21 +75,4 @@ func (n node) describeEncryption() status.Encryption {
 		e.Tang = append(e.Tang, b.URL)
 	}
 	return e
-}
-
-// checkEncryption refuses a configuration that a restart could not make true. running is the one in use.
-func (n node) checkEncryption(next *config.Config, running status.Config) error {
-	encrypted, wanted := sources.Encrypted(n.root), next.Cairn.Encryption.Wanted()
-	if running.Idle == status.IdleUnencrypted {
-		if inMemory, _ := mount.IsRAM(filepath.Join(n.root, "var")); inMemory { // else the key can be taken back
-			return errors.New("this machine cannot encrypt, and so keeps nothing on its disk; fix seed/config.yaml, and restart it")
-		}
-	}
-	switch {
-	case wanted && !encrypted:
-		return errors.New("cairn.encryption: a data partition that is in use cannot be encrypted; see `cairnctl help encryption`")
-	case encrypted && !wanted:
-		return errors.New("cairn.encryption: an encrypted machine needs tpm or tang; to end the encryption, restore a backup on a new image")
-	}
-	return nil
 }

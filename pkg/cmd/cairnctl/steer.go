@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 )
 
 func processCommand(n node, verb string) *cobra.Command {
@@ -52,4 +53,23 @@ func (n node) processNames(ctx context.Context) (names []string) {
 		names = append(names, p.Name)
 	}
 	return names
+}
+
+// viaDaemon is the initctl.Machine that asks cairnd, or init if that is down.
+type viaDaemon struct{ node node }
+
+func (v viaDaemon) Status(ctx context.Context) (status.Status, error) { return v.node.status(ctx) }
+
+func (v viaDaemon) Do(ctx context.Context, req initctl.Request) error { return v.node.do(ctx, req) }
+
+// viaInit is the initctl.Machine that asks only init.
+type viaInit struct{ client initctl.Client }
+
+func (v viaInit) Status(ctx context.Context) (status.Status, error) {
+	st, err := v.client.Status(ctx)
+	return st, explain(err)
+}
+
+func (v viaInit) Do(ctx context.Context, req initctl.Request) error {
+	return explain(v.client.Do(ctx, req))
 }

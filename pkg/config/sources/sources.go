@@ -63,6 +63,12 @@ func CommandLine(root string, line cmdline.Line) config.Source {
 // besideSeed are the files that belong beside the seed, and are no config files.
 var besideSeed = []string{"readme.txt", "backup.age", "backup.key"}
 
+// Next is Find with the command line of the kernel that runs: it returns what the machine's next boot reads.
+func Next(root string) ([]config.Source, []string, error) {
+	line, _ := cmdline.Read(filepath.Join(root, cmdline.Path)) // empty if it cannot be read
+	return Find(root, line)
+}
+
 // Find returns the config files below root and the kernel command line. Later ones win. The warnings name files that look like
 // config files and are not read. Beside an error it returns the config files that it could read.
 func Find(root string, line cmdline.Line) (all []config.Source, warnings []string, err error) {
