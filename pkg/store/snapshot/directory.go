@@ -34,6 +34,17 @@ func fileName(revision int64, at time.Time) string {
 	return fmt.Sprintf("%s%s-%d%s", namePrefix, at.UTC().Format(nameTime), revision, nameSuffix)
 }
 
+// freshName returns a name that none of files has. Two snapshots of one revision differ, and somebody may still download the first.
+// So the time in the name is at least a second after that of the others, and every release can parse it.
+func freshName(files []File, revision int64, at time.Time) string {
+	for _, f := range files {
+		if next := f.Time.Add(time.Second); f.Revision == revision && next.After(at) {
+			at = next
+		}
+	}
+	return fileName(revision, at)
+}
+
 // parseName returns false for names of other files.
 func parseName(name string) (revision int64, at time.Time, ok bool) {
 	rest, isSnapshot := strings.CutPrefix(name, namePrefix)

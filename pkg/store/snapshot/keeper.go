@@ -172,7 +172,9 @@ func (k *Keeper) Take(ctx context.Context, source KeeperSource) (Info, error) {
 	defer k.mu.Unlock()
 	info, err := k.take(ctx, source)
 	if err != nil {
-		k.note(nil, err)
+		if ctx.Err() == nil { // A caller who leaves is no fault of the store.
+			k.note(nil, err)
+		}
 		return Info{}, err
 	}
 	k.note(&info, nil)
@@ -198,7 +200,11 @@ func (k *Keeper) take(ctx context.Context, source KeeperSource) (Info, error) {
 	if err != nil {
 		return Info{}, fmt.Errorf("snapshots: size of the store: %w", err)
 	}
-	if files, err := List(k.o.Dir); err == nil && len(files) > 0 {
+	files, err := List(k.o.Dir)
+	if err != nil {
+		return Info{}, err
+	}
+	if len(files) > 0 {
 		// The database packs values, a snapshot does not.
 		size = max(size, files[0].Size+files[0].Size/4)
 	}
@@ -206,7 +212,7 @@ func (k *Keeper) take(ctx context.Context, source KeeperSource) (Info, error) {
 		return Info{}, err
 	}
 	now := k.o.Now()
-	return write(ctx, steps{}, k.o.Dir, func(i Info) string { return fileName(i.Revision, now) }, now, source)
+	return write(ctx, steps{}, k.o.Dir, func(i Info) string { return freshName(files, i.Revision, now) }, now, source)
 }
 
 // makeSpace removes the oldest snapshots if there is too little space for one of size bytes, and if that helps. It never removes

@@ -177,6 +177,29 @@ func TestKeeperKeepsWhatItTook(t *testing.T) {
 	}
 }
 
+// TestSnapshotsAtOneMoment: servers with one backup schedule each take a snapshot, and then download it.
+func TestSnapshotsAtOneMoment(t *testing.T) {
+	dir := t.TempDir()
+	var calls atomic.Int64
+	k := newKeeper(t, KeeperOptions{Dir: dir, MinFree: 1, Now: func() time.Time { return sampleTime.Add(time.Duration(calls.Add(1))) }})
+	var taken []Info
+	for range 5 {
+		info, err := k.Take(t.Context(), sample(3))
+		if err != nil {
+			t.Fatal(err)
+		}
+		taken = append(taken, info)
+	}
+	for _, want := range taken {
+		if got, err := Verify(want.Path); err != nil || got.Hash != want.Hash {
+			t.Errorf("%s has the hash %s, %v; %s was announced", want.Path, got.Hash, err, want.Hash)
+		}
+	}
+	if newest, _ := Newest(dir); newest == nil || newest.Path != taken[4].Path {
+		t.Errorf("Newest = %+v; want %s", newest, taken[4].Path)
+	}
+}
+
 func TestKeeperSpace(t *testing.T) {
 	dir := t.TempDir()
 	k := newKeeper(t, KeeperOptions{Dir: dir, Keep: 9, MinFree: 1})
