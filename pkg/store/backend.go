@@ -28,7 +28,7 @@ type Options struct {
 	Logger    *slog.Logger
 	// MaxHistory bounds the number of revisions kept; 0 is the default.
 	MaxHistory int64
-	// Quota bounds the database's size in bytes; 0 is 256 MiB.
+	// Quota bounds the size of the live objects in bytes; 0 is MaxQuota.
 	Quota int64
 	// Confirm returns nil once it is certain that this member still leads, so that no other Backend has written to the database
 	// before the call. Answers about the present wait for it. nil: there are no other members.
@@ -71,7 +71,7 @@ func Open(ctx context.Context, o Options) (*Backend, error) {
 	b := &Backend{
 		log: o.Logger, db: sql.OpenDB(o.Connector), codec: values, index: newIndex(), confirm: o.Confirm, stopped: make(chan struct{}),
 	}
-	b.quota = newQuota(b, o.Quota)
+	b.quota = newQuota(o.Quota)
 	b.sweeper = newSweeper(b, o.MaxHistory)
 	if b.confirm == nil {
 		b.confirm = func(context.Context) error { return nil }
@@ -80,7 +80,7 @@ func Open(ctx context.Context, o Options) (*Backend, error) {
 	b.db.SetMaxIdleConns(readers)
 	b.db.SetConnMaxIdleTime(readersIdle)
 	b.reader = newReader(b.db, b.codec, b.index)
-	b.writer = newWriter(o.Connector, o.Logger, b.index, b.committed)
+	b.writer = newWriter(o.Connector, o.Logger, b.index, b.quota.admit, b.committed)
 
 	b.feed = newFeed(b.reader, b.log, b.current.Load, b.compacted.Load)
 	b.feed.events = b.reader.events
@@ -94,7 +94,7 @@ func Open(ctx context.Context, o Options) (*Backend, error) {
 	b.start(func() { b.feed.run(run, b.observe) })
 	b.start(func() { b.sweeper.run(run) })
 	b.start(func() { (&expirer{store: b}).run(run) })
-	b.start(func() { b.quota.enforce(run) })
+	b.start(func() { b.followPressure(run) })
 	return b, nil
 }
 
@@ -122,6 +122,7 @@ func (b *Backend) prepare(ctx context.Context) error {
 		return err
 	}
 	b.current.Store(b.index.newest())
+	b.measure()
 	return nil
 }
 
@@ -165,6 +166,7 @@ func (b *Backend) committed(rows []committed) {
 	for _, r := range rows {
 		b.reader.recent.add(r.entry)
 	}
+	b.measure()
 	b.feed.announce(rows)
 	newest := rows[len(rows)-1].id
 	if advance(&b.current, newest) {
@@ -266,11 +268,8 @@ func (b *Backend) Count(ctx context.Context, key, end string, revision int64) (i
 }
 
 // Create writes a key that must not exist, and returns its revision. If it returns ErrKeyExists, the key exists at the returned
-// revision.
+// revision. A full store answers so too.
 func (b *Backend) Create(ctx context.Context, key string, value []byte, lease int64) (int64, error) {
-	if err := b.quota.admit(key, false); err != nil {
-		return b.current.Load(), err
-	}
 	for {
 		out, err := b.write(ctx, write{operation: create, key: key, plain: value, lease: lease})
 		if err != nil {
@@ -294,9 +293,6 @@ func (b *Backend) Create(ctx context.Context, key string, value []byte, lease in
 // Update replaces a key whose latest revision is revision. If another one is the latest, Update returns false and the key as it
 // is, or nil if it does not exist.
 func (b *Backend) Update(ctx context.Context, key string, value []byte, revision, lease int64) (int64, *server.KeyValue, bool, error) {
-	if err := b.quota.admit(key, true); err != nil {
-		return b.current.Load(), nil, false, err
-	}
 	out, err := b.write(ctx, write{operation: update, key: key, plain: value, revision: revision, lease: lease})
 	if err != nil {
 		return b.current.Load(), nil, false, err
@@ -310,9 +306,6 @@ func (b *Backend) Update(ctx context.Context, key string, value []byte, revision
 
 // Put writes a key whether or not it exists.
 func (b *Backend) Put(ctx context.Context, key string, value []byte, lease int64) (int64, error) {
-	if err := b.quota.admit(key, false); err != nil {
-		return b.current.Load(), err
-	}
 	out, err := b.write(ctx, write{operation: put, key: key, plain: value, lease: lease})
 	if err != nil {
 		return b.current.Load(), err

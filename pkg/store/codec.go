@@ -80,6 +80,16 @@ func (c *codec) encode(value []byte) []byte {
 	return append(append(make([]byte, 0, len(value)+1), codecRaw), value...)
 }
 
+// decodedLength returns the length of the value in a column of length bytes. head is at least its first 19 bytes, which hold the
+// header of a frame. A damaged column counts as it is stored.
+func decodedLength(head []byte, length int64) int64 {
+	var frame zstd.Header
+	if len(head) > 0 && head[0] == codecZstd && frame.Decode(head[1:]) == nil && frame.HasFCS {
+		return int64(min(frame.FrameContentSize, valueLimit))
+	}
+	return max(0, length-1)
+}
+
 // decode returns the value of a column. It may share the column's memory.
 func (c *codec) decode(column []byte) ([]byte, error) {
 	if len(column) == 0 {

@@ -86,17 +86,23 @@ func (s *sweeper) retain(ctx context.Context) {
 	if !s.overgrown(s.store.current.Load()) {
 		return
 	}
-	target := s.store.current.Load() - s.maxHistory
+	current := s.store.current.Load()
+	target := min(current, max(current-s.maxHistory, s.store.index.historyFrom(s.maxBytes()/2)))
 	s.store.log.Debug("store: history is over its bound", "compact", target, "bound", s.maxHistory)
 	if _, err := s.store.Compact(ctx, target); err != nil && ctx.Err() == nil {
 		s.store.log.Warn("store: compact", "revision", target, "error", err)
 	}
 }
 
-// overgrown reports that the history is a quarter over its bound. Compaction in smaller steps would write the same pages again and
-// again.
+// maxBytes bounds the size of the replaced and deleted objects in the history. The quota does not count them, and a few hundred
+// versions of a large object would fill the memory.
+func (s *sweeper) maxBytes() int64 { return s.store.Usage().Quota / 2 }
+
+// overgrown reports that the history is a quarter over its bound in revisions, or over that in bytes, which retain then halves.
+// Compaction in smaller steps would write the same pages again and again.
 func (s *sweeper) overgrown(newest int64) bool {
-	return newest-s.store.compacted.Load() > s.maxHistory+s.maxHistory/4
+	compacted := s.store.compacted.Load()
+	return newest-compacted > s.maxHistory+s.maxHistory/4 || s.store.index.historyFrom(s.maxBytes()) > compacted
 }
 
 // sweep removes rows up to the compact revision. It continues where it stopped, so a crash loses and repeats nothing.

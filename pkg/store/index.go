@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 
@@ -14,13 +15,22 @@ type entry struct {
 	deleted bool
 	name    string
 	value   []byte // as the column holds it
+	length  int64  // of the decoded value; set in rows for the index
+}
+
+// objectSize returns what the row counts against the quota while it is the latest.
+func (e *entry) objectSize() int64 {
+	if e.deleted {
+		return 0
+	}
+	return int64(len(e.name)) + e.length
 }
 
 // latest is what a write needs to know of the row that it replaces; the zero
 // value says that there is none.
 type latest struct {
-	id, created, version int64
-	deleted              bool
+	id, created, version, size int64
+	deleted                    bool
 }
 
 // lives reports whether the key exists.
@@ -33,12 +43,12 @@ type history struct {
 	// tombstone.
 	rows []int64
 	// Of the latest row.
-	created, version, lease int64
+	created, version, lease, size int64
 }
 
 func (h *history) latest() latest {
 	last := h.rows[len(h.rows)-1]
-	return latest{id: last / 2, created: h.created, version: h.version, deleted: last%2 == 1}
+	return latest{id: last / 2, created: h.created, version: h.version, size: h.size, deleted: last%2 == 1}
 }
 
 // at returns the revision of the row that was the latest at a revision, 0 when
@@ -89,7 +99,18 @@ type index struct {
 	mu   sync.RWMutex
 	keys *btree.BTreeG[*history]
 	last int64 // the newest row
+	live int64 // bytes of the live objects
+	// replaced is the bytes of all objects that rows have replaced, and milestones has what it was at some revisions since the last
+	// compaction.
+	replaced   int64
+	milestones []milestone
 }
+
+// milestone says how many bytes the rows up to a revision have replaced.
+type milestone struct{ revision, replaced int64 }
+
+// milestoneStep is the distance of two milestones, in bytes.
+const milestoneStep = 64 << 10
 
 func newIndex() *index {
 	return &index{keys: btree.NewG(32, func(a, b *history) bool { return a.name < b.name })}
@@ -111,8 +132,31 @@ func (x *index) apply(rows []*entry) {
 		}
 		h.rows = append(h.rows, row)
 		h.created, h.version, h.lease = e.created, e.version, e.lease
-		x.last = e.id
+		x.last, x.live, x.replaced = e.id, x.live+e.objectSize()-h.size, x.replaced+h.size
+		if (x.replaced-h.size)/milestoneStep != x.replaced/milestoneStep {
+			x.milestones = append(x.milestones, milestone{e.id, x.replaced})
+		}
+		h.size = e.objectSize()
 	}
+}
+
+// size returns the bytes of the live objects.
+func (x *index) size() int64 {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	return x.live
+}
+
+// historyFrom returns the newest milestone after which more than size bytes were replaced, or 0. A compaction there leaves
+// about so much history.
+func (x *index) historyFrom(size int64) int64 {
+	x.mu.RLock()
+	defer x.mu.RUnlock()
+	i, _ := slices.BinarySearchFunc(x.milestones, x.replaced-size, func(m milestone, replaced int64) int { return cmp.Compare(m.replaced, replaced) })
+	if i == 0 {
+		return 0
+	}
+	return x.milestones[i-1].revision
 }
 
 func (x *index) newest() int64 {
@@ -189,6 +233,7 @@ func (x *index) ascend(in keyRange, fn func(*history) bool) {
 func (x *index) compact(revision int64) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	x.milestones = slices.DeleteFunc(x.milestones, func(m milestone) bool { return m.revision <= revision })
 	var gone []*history
 	x.keys.Ascend(func(h *history) bool {
 		if !h.compact(revision) {

@@ -68,7 +68,7 @@ func TestIndex(t *testing.T) {
 			}
 			batch = append(batch, w)
 		}
-		rows, outs := plan(x, batch)
+		rows, outs := plan(x, batch, newQuota(0).admit)
 		var entries []*entry
 		for _, r := range rows {
 			entries = append(entries, r.entry)

@@ -1,45 +1,35 @@
 package store
 
 import (
-	"context"
-	"errors"
-	"strings"
-	"sync/atomic"
-	"time"
+	"math"
+	"sync"
 
-	"github.com/k3s-io/kine/pkg/server"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
+// The quota bounds the size of the live objects, before compression: that is what the control plane holds in memory.
 const (
-	// defaultQuota bounds the database, which is held in memory: boards have
-	// 512 MiB.
-	defaultQuota = 256 << 20
+	// MinQuota and MaxQuota bound what QuotaFor returns.
+	MinQuota = 32 << 20
+	MaxQuota = 256 << 20
+	// memoryShare is the part of a server's memory that objects may take. The control plane needs about nine times their size,
+	// and the store two and a half times. A witness runs only the store.
+	memoryShare, witnessShare = 32, 8
+	// diskShare is the same for the disk, which holds up to three of dqlite's snapshots, its log, and five snapshots of ours.
+	diskShare = 32
 	// At shedAt percent of the quota the store begins to give up events. At freeAt percent it stops.
 	shedAt, freeAt = 90, 80
-	// leaseTo is the percentage up to which leases may still be created. They are few and small. Without its lease, an apiserver
-	// that starts again is not listed, and without theirs no controller leads that could make space. The limit is there because
-	// whoever may create leases decides how many.
-	leaseTo       = 105
-	quotaInterval = 10 * time.Second
-	// shedStep is how many events are deleted before the size is looked at
-	// again.
-	shedStep = 500
-	// keepRevisions is how much history is left when space is needed.
-	keepRevisions = 1000
 )
 
-// Events are given up first. Leases must still be written, or nodes count as lost.
-const (
-	eventPrefix = "/registry/events/"
-	leasePrefix = "/registry/leases/"
-	// The apiserver's own lease and its record of compactions.
-	masterPrefix = "/registry/masterleases/"
-)
-
-// sqlUsed is the size in use, in bytes.
-const sqlUsed = `SELECT (page_count - freelist_count) * page_size
-	FROM pragma_page_count(), pragma_freelist_count(), pragma_page_size()`
+// QuotaFor returns the quota that fits a machine with the given bytes of memory and disk, in whole MiB.
+func QuotaFor(memory, disk int64, witness bool) int64 {
+	share := int64(memoryShare)
+	if witness {
+		share = witnessShare
+	}
+	const addressable = math.MaxInt / 16 // 128 MiB for a process of 32 bits
+	return max(MinQuota, min(memory/share, disk/diskShare, MaxQuota, addressable)>>20<<20)
+}
 
 // Pressure says how short space is.
 type Pressure int32
@@ -49,7 +39,7 @@ const (
 	Relaxed Pressure = iota
 	// Shed: events are refused, and old ones deleted until there is space again.
 	Shed
-	// Full: only deletions and leases are accepted.
+	// Full: only writes that add nothing are accepted, and those that fit a margin (see demand.margins).
 	Full
 )
 
@@ -57,147 +47,124 @@ func (p Pressure) String() string {
 	return [...]string{"relaxed", "shed", "full"}[p]
 }
 
-// quota limits the size of the database.
+// Usage says how full the store is.
+type Usage struct {
+	Used, Quota int64    // in bytes
+	Size, Disk  Pressure // by the quota, and as SetPressure told
+}
+
+// Pressure returns the worse of the two.
+func (u Usage) Pressure() Pressure { return max(u.Size, u.Disk) }
+
+// quota decides which writes the store has space for. It may be used concurrently.
 type quota struct {
-	store *Backend
-	limit int64
-	disk  atomic.Int32 // a Pressure, told from outside
-	size  atomic.Int32 // a Pressure, of the database's own size
-	used  atomic.Int64 // that size when it was last measured
-	poke  chan struct{}
+	changed chan struct{} // signals another pressure
+
+	mu    sync.Mutex
+	usage Usage
+	// base is the least size since the store became full. Margins count from it and not from the quota, so that a store which
+	// holds far more than a new quota has them too.
+	base int64
+	// rewritten is the size of the large objects that were written since the disk became full.
+	rewritten int64
 }
 
-func newQuota(store *Backend, limit int64) *quota {
+func newQuota(limit int64) *quota {
 	if limit <= 0 {
-		limit = defaultQuota
+		limit = MaxQuota
 	}
-	return &quota{store: store, limit: limit, poke: make(chan struct{}, 1)}
+	return &quota{usage: Usage{Quota: limit}, changed: make(chan struct{}, 1)}
 }
 
-func (q *quota) pressure() Pressure { return Pressure(max(q.disk.Load(), q.size.Load())) }
+func (q *quota) now() Usage {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.usage
+}
 
-// judge updates the pressure from the database's size in use.
-func (q *quota) judge(used int64) {
-	was, now := Pressure(q.size.Load()), Relaxed
+// update changes the usage, and what follows from it.
+func (q *quota) update(change func(*Usage)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	next := q.usage
+	change(&next)
+	q.judge(next)
+}
+
+// judge takes over u with the pressure that follows from its size. The caller holds q.mu.
+func (q *quota) judge(u Usage) {
+	was := q.usage
 	switch {
-	case used >= q.limit:
-		now = Full
-	case used >= q.limit/100*shedAt, was != Relaxed && used >= q.limit/100*freeAt:
-		now = Shed
+	case u.Used >= u.Quota:
+		u.Size = Full
+	case u.Used >= u.Quota*shedAt/100, was.Size != Relaxed && u.Used >= u.Quota*freeAt/100:
+		u.Size = Shed
+	default:
+		u.Size = Relaxed
 	}
-	q.used.Store(used)
-	q.size.Store(int32(now))
-}
-
-// admit refuses a write for which there is no space. replaces says that the
-// key exists if the write succeeds.
-func (q *quota) admit(key string, replaces bool) error {
-	switch q.pressure() {
-	case Relaxed:
-		return nil
-	case Shed:
-		if !strings.HasPrefix(key, eventPrefix) {
-			return nil
-		}
-	case Full:
-		lease := strings.HasPrefix(key, leasePrefix) || strings.HasPrefix(key, masterPrefix)
-		leaseFits := replaces || q.used.Load() < q.limit/100*leaseTo
-		if strings.HasPrefix(key, compactKey) || lease && leaseFits {
-			return nil
-		}
+	if was.Pressure() != Full || u.Used < q.base {
+		q.base = u.Used
 	}
-	return rpctypes.ErrGRPCNoSpace
-}
-
-// SetPressure tells the Backend how short space is on the disk. It may be called at any time.
-func (b *Backend) SetPressure(p Pressure) {
-	if was := Pressure(b.quota.disk.Swap(int32(p))); was != p {
-		b.log.Warn("store: space on the disk", "was", was, "is", p)
+	if u.Disk != Full {
+		q.rewritten = 0
+	}
+	q.usage = u
+	if u.Size != was.Size || u.Disk != was.Disk {
 		select {
-		case b.quota.poke <- struct{}{}:
+		case q.changed <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// Pressure returns how short space is, on the disk or in the database.
-func (b *Backend) Pressure() Pressure { return b.quota.pressure() }
-
-// enforce checks the size from time to time until ctx ends, and deletes events and history when space is short.
-func (q *quota) enforce(ctx context.Context) {
-	ticker := time.NewTicker(quotaInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		case <-q.poke:
-		}
-		was := q.pressure()
-		if err := q.measure(ctx); err != nil {
-			if ctx.Err() == nil {
-				q.store.log.Warn("store: read the size", "error", err)
-			}
-			continue
-		}
-		now := q.pressure()
-		if now > was {
-			q.store.log.Warn("store: the database is nearly full: events are deleted and refused; delete what is not needed", "quota", q.limit, "pressure", now)
-		}
-		if now != Relaxed {
-			if err := q.shed(ctx); err != nil && ctx.Err() == nil {
-				q.store.log.Warn("store: make space", "error", err)
-			}
-		}
+// admit returns etcd's error "database space exceeded" for a write that a store of used bytes has no space for.
+func (q *quota) admit(used int64, d demand) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	u := q.usage
+	u.Used = used
+	q.judge(u)
+	if !q.fits(d) {
+		return rpctypes.ErrGRPCNoSpace
 	}
-}
-
-// measure reads the size in use: pages that are free are not counted, since
-// they are written before the database grows.
-func (q *quota) measure(ctx context.Context) error {
-	used, err := q.store.reader.number(ctx, sqlUsed)
-	if err != nil {
-		return err
+	if u.Disk == Full && d.size > largeObject {
+		q.rewritten += d.size
 	}
-	q.judge(used)
 	return nil
 }
 
-// shed deletes events and history until there is space again or nothing is left to delete.
-func (q *quota) shed(ctx context.Context) error {
-	for q.pressure() != Relaxed && ctx.Err() == nil {
-		_, events, err := q.store.List(ctx, eventPrefix, eventPrefix+"\xff", shedStep, 0, true)
-		if err != nil {
-			return err
-		}
-		for _, e := range events {
-			if _, _, _, err := q.store.Delete(ctx, e.Key, e.ModRevision); err != nil {
-				return err
-			}
-		}
-		if err := q.forget(ctx); err != nil {
-			return err
-		}
-		if err := q.measure(ctx); err != nil {
-			return err
-		}
-		if len(events) < shedStep {
-			return nil
+// fits reports whether there is space for a write. The caller holds q.mu.
+func (q *quota) fits(d demand) bool {
+	u := q.usage
+	switch {
+	case u.Pressure() == Relaxed:
+		return true
+	case d.isEvent():
+		return false
+	case u.Pressure() == Shed:
+		return true
+	}
+	step := u.Quota / 10
+	if u.Disk == Full {
+		step = min(step, diskStep)
+		if d.size > largeObject && q.rewritten+d.size > diskRewrites {
+			return false
 		}
 	}
-	return ctx.Err()
+	return d.growth() <= 0 || u.Used+d.growth() <= q.base+d.margins()*step
 }
 
-// forget drops old history at once.
-func (q *quota) forget(ctx context.Context) error {
-	target := q.store.current.Load() - keepRevisions
-	if target <= q.store.compacted.Load() {
-		return nil
-	}
-	_, err := q.store.Compact(ctx, target)
-	if errors.Is(err, server.ErrCompacted) {
-		return nil // The apiserver was faster.
-	}
-	return err
+// SetPressure tells the Backend how short space is on the disk. It may be called at any time.
+func (b *Backend) SetPressure(p Pressure) { b.quota.update(func(u *Usage) { u.Disk = p }) }
+
+// SetQuota changes the quota, in bytes. A store that holds more is full, and keeps what it has.
+func (b *Backend) SetQuota(limit int64) { b.quota.update(func(u *Usage) { u.Quota = limit }) }
+
+// Usage returns how full the store is.
+func (b *Backend) Usage() Usage { return b.quota.now() }
+
+// measure tells the quota the size of the live objects.
+func (b *Backend) measure() {
+	used := b.index.size()
+	b.quota.update(func(u *Usage) { u.Used = used })
 }

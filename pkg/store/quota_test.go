@@ -3,25 +3,27 @@
 package store_test
 
 import (
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/k3s-io/kine/pkg/server"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"github.com/cairn-os/cairn/pkg/store"
 	"github.com/cairn-os/cairn/pkg/store/member"
 )
 
-// openQuota opens a Backend with a bound on its size.
-func openQuota(t *testing.T, quota int64) *store.Backend {
+// openQuota opens a Backend with a quota on dir. The function that it returns closes it.
+func openQuota(t *testing.T, dir string, quota int64) (*store.Backend, func()) {
 	t.Helper()
 	log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
-	m, err := member.Start(member.Options{Dir: filepath.Join(t.TempDir(), "data"), Logger: log})
+	m, err := member.Start(member.Options{Dir: filepath.Join(dir, "data"), Logger: log})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -33,29 +35,39 @@ func openQuota(t *testing.T, quota int64) *store.Backend {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
+	stop := sync.OnceFunc(func() {
 		if err := errors.Join(b.Close(), m.Close()); err != nil {
 			t.Error(err)
 		}
 	})
-	return b
+	t.Cleanup(stop)
+	return b, stop
 }
 
-// await polls for a pressure.
-func await(t *testing.T, b *store.Backend, want store.Pressure) {
+// awaitNoEvents waits until the store has deleted all events.
+func awaitNoEvents(t *testing.T, b *store.Backend) {
 	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
-	for b.Pressure() != want {
-		if time.Now().After(deadline) {
-			t.Fatalf("pressure %s; want %s", b.Pressure(), want)
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		_, n, err := b.Count(t.Context(), "/registry/events/", "/registry/events0", 0)
+		if err == nil && n == 0 {
+			return
 		}
-		time.Sleep(20 * time.Millisecond)
+		if time.Now().After(deadline) {
+			t.Fatalf("%d events, %v while space is short; want them deleted", n, err)
+		}
 	}
+}
+
+// noise returns a value that cannot be compressed.
+func noise(size int) []byte {
+	value := make([]byte, size)
+	rand.Read(value)
+	return value
 }
 
 // TestDiskPressure follows a disk that fills up and is cleared again.
 func TestDiskPressure(t *testing.T) {
-	b := openQuota(t, 0)
+	b, _ := openQuota(t, t.TempDir(), 0)
 	ctx := t.Context()
 	for _, key := range []string{"/registry/events/a/1", "/registry/leases/n/a", "/registry/pods/a/1"} {
 		if _, err := b.Create(ctx, key, []byte("1"), 0); err != nil {
@@ -74,20 +86,10 @@ func TestDiskPressure(t *testing.T) {
 	if _, err := b.Create(ctx, "/registry/pods/a/2", []byte("1"), 0); err != nil {
 		t.Errorf("create a pod while space is short: %v; want success", err)
 	}
-	deadline := time.Now().Add(30 * time.Second)
-	for {
-		_, n, err := b.Count(ctx, "/registry/events/", "/registry/events0", 0)
-		if err == nil && n == 0 {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%d events, %v while space is short; want them deleted", n, err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+	awaitNoEvents(t, b)
 
 	b.SetPressure(store.Full)
-	if _, err := b.Create(ctx, "/registry/pods/a/3", []byte("1"), 0); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+	if _, err := b.Create(ctx, "/registry/configmaps/a/3", []byte("1"), 0); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
 		t.Errorf("create on a full disk: %v; want no space", err)
 	}
 	if _, _, ok, err := b.Update(ctx, "/registry/leases/n/a", []byte("2"), lease, 0); err != nil || !ok {
@@ -116,59 +118,95 @@ func revisionOf(b *store.Backend, t *testing.T, key string) (int64, error) {
 	return kv.ModRevision, nil
 }
 
-// TestQuota fills the database: events go first, then writes are refused, and
-// deleting makes room again.
-func TestQuota(t *testing.T) {
-	const quota = 4 << 20
-	b := openQuota(t, quota)
-	ctx := t.Context()
-	// Not compressible, as secrets are.
-	noise := make([]byte, 8<<10)
-	fill := func(prefix string, i int) error {
-		for j := range noise {
-			noise[j] = byte((j*j + i*7919 + j*i) >> 3)
+func configMap(i int) string { return fmt.Sprintf("/registry/configmaps/shop/%04d", i) }
+
+// fillUp creates ConfigMaps until the store has no space, and returns how many.
+func fillUp(t *testing.T, b *store.Backend, value []byte) int {
+	t.Helper()
+	for i := range 1000 {
+		_, err := b.Create(t.Context(), configMap(i), value, 0)
+		if errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+			return i
 		}
-		_, err := b.Create(ctx, fmt.Sprintf("%s%04d", prefix, i), []byte("k8s:enc:"+string(noise)), 0)
-		return err
-	}
-	for i := range 100 {
-		if err := fill("/registry/events/a/", i); err != nil {
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	written, refused := 0, error(nil)
-	for i := 0; i < 2000 && refused == nil; i++ {
-		if refused = fill("/registry/configmaps/a/", i); refused == nil {
-			written++
+	t.Fatal("the store refuses nothing")
+	return 0
+}
+
+// TestQuota fills the store, opens it again with a smaller quota, and gets out as an owner does.
+func TestQuota(t *testing.T) {
+	const quota, size = 4 << 20, 100 << 10
+	const pod = "/registry/pods/shop/till"
+	// The control plane holds objects uncompressed, so zeros count like noise.
+	for name, value := range map[string][]byte{"noise": noise(size), "zeros": make([]byte, size)} {
+		t.Run(name, func(t *testing.T) {
+			ctx, dir := t.Context(), t.TempDir()
+			b, stop := openQuota(t, dir, quota)
+			for _, key := range []string{pod, "/registry/events/shop/1"} {
+				if _, err := b.Create(ctx, key, nil, 0); err != nil {
+					t.Fatal(err)
+				}
+			}
+			written := fillUp(t, b, value)
+			if written != quota/size+1 {
+				t.Errorf("%d objects were accepted; want %d", written, quota/size+1)
+			}
+			awaitNoEvents(t, b)
+			full := b.Usage()
+			stop()
+
+			b, _ = openQuota(t, dir, quota/4)
+			if u := b.Usage(); u.Used != full.Used || u.Size != store.Full {
+				t.Errorf("after a start: %+v; want a full store of %d bytes", u, full.Used)
+			}
+			if g, n := b.Largest(); g != (store.Group{Resource: "configmaps", Namespace: "shop"}) || n < quota {
+				t.Errorf("Largest() = %+v, %d; want the ConfigMaps", g, n)
+			}
+			if _, err := b.Create(ctx, configMap(0), value, 0); !errors.Is(err, server.ErrKeyExists) {
+				t.Errorf("create a key that exists: %v; want that it exists", err)
+			}
+			if _, kv, ok, err := b.Update(ctx, pod, value, 1, 0); err != nil || ok || kv == nil {
+				t.Errorf("update at an old revision: %t, %v; want a failed comparison", ok, err)
+			}
+			revision, err := revisionOf(b, t, pod)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if _, _, _, err := b.Update(ctx, pod, value, revision, 0); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+				t.Errorf("make an object large: %v; want no space", err)
+			}
+			if _, _, ok, err := b.Update(ctx, pod, []byte("deletionTimestamp"), revision, 0); err != nil || !ok {
+				t.Errorf("begin to delete a pod: %t, %v; want success", ok, err)
+			}
+			for i := range written {
+				if _, _, _, err := b.Delete(ctx, configMap(i), 0); err != nil {
+					t.Fatalf("delete in a full store: %v", err)
+				}
+			}
+			if _, err := b.Create(ctx, configMap(0), value, 0); err != nil || b.Usage().Size != store.Relaxed {
+				t.Errorf("create after deleting: %v, %+v; want success at once", err, b.Usage())
+			}
+		})
+	}
+}
+
+// TestHistoryOfLargeObjects updates one object until ten times the quota were written, in far fewer revisions than the history may
+// have.
+func TestHistoryOfLargeObjects(t *testing.T) {
+	const quota, size = 4 << 20, 200 << 10
+	b, _ := openQuota(t, t.TempDir(), quota)
+	for i := range 10 * quota / size {
+		if _, err := b.Put(t.Context(), configMap(0), noise(size), 0); err != nil {
+			t.Fatalf("update %d: %v", i, err)
 		}
-		if i%50 == 0 {
-			b.SetPressure(store.Shed) // Measured at once instead of every 10 s.
-			b.SetPressure(store.Relaxed)
-		}
 	}
-	if !errors.Is(refused, rpctypes.ErrGRPCNoSpace) || written < 200 {
-		t.Fatalf("%d objects of 8 KiB written, then %v; want a refusal after at least 200", written, refused)
+	if got, err := b.DbSize(t.Context()); err != nil || got > 2*quota {
+		t.Errorf("the database has %d bytes, %v; the quota is %d", got, err, quota)
 	}
-	if _, n, err := b.Count(ctx, "/registry/events/", "/registry/events0", 0); err != nil || n != 0 {
-		t.Errorf("%d events, %v in a full database; want none", n, err)
-	}
-	if size, err := b.DbSize(ctx); err != nil || size > quota*5/4 {
-		t.Errorf("database of %d bytes, %v; the quota is %d", size, err, quota)
-	}
-	for i := range written {
-		if _, _, _, err := b.Delete(ctx, fmt.Sprintf("/registry/configmaps/a/%04d", i), 0); err != nil {
-			t.Fatalf("delete in a full database: %v", err)
-		}
-	}
-	rev, err := b.CurrentRevision(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := b.Compact(ctx, rev); err != nil && !strings.Contains(err.Error(), "compacted") {
-		t.Fatal(err)
-	}
-	await(t, b, store.Relaxed)
-	if err := fill("/registry/configmaps/b/", 0); err != nil {
-		t.Errorf("create after deleting: %v; want success", err)
+	if _, _, err := b.Get(t.Context(), configMap(0), b.Head()-2, true); err != nil {
+		t.Errorf("read a recent version: %v", err)
 	}
 }

@@ -268,9 +268,10 @@ func (r *reader) load(ctx context.Context) error {
 		var rows []*entry
 		err := r.each(ctx, sqlIndex, []any{r.index.newest(), loadIndexRows}, func(found *sql.Rows) error {
 			e := new(entry)
-			var name []byte
-			err := found.Scan(&e.id, &name, &e.created, &e.version, &e.lease, &e.deleted)
-			e.name = string(name)
+			var name, head []byte
+			var length int64
+			err := found.Scan(&e.id, &name, &e.created, &e.version, &e.lease, &e.deleted, &length, &head)
+			e.name, e.length = string(name), decodedLength(head, length)
 			rows = append(rows, e)
 			return err
 		})
@@ -400,6 +401,6 @@ func scanEntry(values []driver.Value) (*entry, error) {
 	}
 	return &entry{
 		id: numbers[0], prev: numbers[2], created: numbers[3], version: numbers[4], lease: numbers[5], deleted: numbers[6] != 0,
-		name: string(name), value: bytes.Clone(value),
+		name: string(name), value: bytes.Clone(value), length: decodedLength(value, int64(len(value))),
 	}, nil
 }

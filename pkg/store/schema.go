@@ -72,8 +72,9 @@ const (
 	sqlFormat = `SELECT format FROM meta`
 	sqlMeta   = `SELECT format, compacted, swept FROM meta`
 	sqlSize   = `SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()`
-	// What the index is made of. ?1 after, ?2 limit
-	sqlIndex = `SELECT id, name, created, version, lease, deleted FROM kv WHERE id > ?1 ORDER BY id LIMIT ?2`
+	// What the index is made of. The first bytes of a value tell its decoded length. ?1 after, ?2 limit
+	sqlIndex = `SELECT id, name, created, version, lease, deleted, length(value), substr(value, 1, 19) FROM kv
+		WHERE id > ?1 ORDER BY id LIMIT ?2`
 	// ?1 after
 	sqlRowsAfter = `SELECT id, name, prev, created, version, lease, deleted, value FROM kv WHERE id > ?1 ORDER BY id`
 	// ?1 a list of revisions as JSON

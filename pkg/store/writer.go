@@ -104,6 +104,7 @@ type writer struct {
 	log       *slog.Logger
 	index     *index
 	queue     chan *write
+	admit     admission
 	accepted  func([]committed) // called with new rows before outcomes are delivered
 
 	conn     driver.Conn
@@ -118,8 +119,8 @@ type writer struct {
 	patience time.Duration // how long to wait for them, from then on
 }
 
-func newWriter(connector driver.Connector, log *slog.Logger, x *index, accepted func([]committed)) *writer {
-	return &writer{connector: connector, log: log, index: x, queue: make(chan *write, maxBatch), accepted: accepted}
+func newWriter(connector driver.Connector, log *slog.Logger, x *index, admit admission, accepted func([]committed)) *writer {
+	return &writer{connector: connector, log: log, index: x, queue: make(chan *write, maxBatch), admit: admit, accepted: accepted}
 }
 
 // do hands req to the writer and waits for the outcome. When ctx ends first,
@@ -267,7 +268,7 @@ func (w *writer) commit(ctx context.Context, batch []*write) error {
 		if err := w.sync(ctx); err != nil {
 			return err
 		}
-		rows, outs := plan(w.index, batch)
+		rows, outs := plan(w.index, batch, w.admit)
 		if len(rows) > 0 {
 			began := time.Now()
 			if err := w.insert(ctx, rows); err != nil {
@@ -297,10 +298,14 @@ func (w *writer) accept(rows []committed) {
 	w.accepted(rows)
 }
 
+// admission returns an error for a write that a store of used bytes has no space for.
+type admission func(used int64, d demand) error
+
 // plan decides what each write of a batch does, given what the index knows and
 // the writes before it in the batch: the rows to insert and the outcomes.
-func plan(x *index, batch []*write) (rows []committed, outs []outcome) {
-	next := x.newest() + 1
+// The comparison comes before the admission: a write that fails needs no space.
+func plan(x *index, batch []*write, admit admission) (rows []committed, outs []outcome) {
+	next, used := x.newest()+1, x.size()
 	known := make(map[string]latest, len(batch))
 	outs = make([]outcome, len(batch))
 	for i, req := range batch {
@@ -312,8 +317,14 @@ func plan(x *index, batch []*write) (rows []committed, outs []outcome) {
 		if e == nil {
 			continue
 		}
-		next++
-		known[req.key] = latest{id: e.id, created: e.created, version: e.version, deleted: e.deleted}
+		d := demand{key: req.key, size: e.objectSize(), was: was.size}
+		if !e.deleted {
+			if outs[i].err = admit(used, d); outs[i].err != nil {
+				continue
+			}
+		}
+		next, used = next+1, used+d.growth()
+		known[req.key] = latest{id: e.id, created: e.created, version: e.version, size: d.size, deleted: e.deleted}
 		rows = append(rows, committed{entry: e, plain: req.plain})
 		outs[i] = outcome{id: e.id, prev: e.prev, changed: true}
 	}
@@ -322,7 +333,7 @@ func plan(x *index, batch []*write) (rows []committed, outs []outcome) {
 
 // row returns the row that the write makes of the latest one, nil for none.
 func (w *write) row(id int64, was latest) *entry {
-	e := &entry{id: id, version: 1, lease: w.lease, name: w.key, value: w.value}
+	e := &entry{id: id, version: 1, lease: w.lease, name: w.key, value: w.value, length: int64(len(w.plain))}
 	replaces := was.lives()
 	switch w.operation {
 	case create:

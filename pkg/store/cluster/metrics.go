@@ -96,7 +96,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 }
 
 func (c *collector) leader(ctx context.Context, s *service, gauge func(*prometheus.Desc, float64, ...string)) {
-	gauge(metricPressure, float64(s.backend.Pressure()))
+	gauge(metricPressure, float64(s.backend.Usage().Pressure()))
 	status := c.status(ctx, false)
 	if status.Revision > 0 {
 		gauge(metricRevision, float64(status.Revision))
