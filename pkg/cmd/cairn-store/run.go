@@ -17,6 +17,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/store/cluster"
 	"github.com/cairn-os/cairn/pkg/store/external"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
@@ -81,6 +83,12 @@ func serve(ctx context.Context, args []string, stderr io.Writer) error {
 		level = slog.LevelDebug
 	}
 	c.Logger = slog.New(slog.NewTextHandler(stderr, &slog.HandlerOptions{Level: level}))
+	if c.AdminSocket == storeapi.Socket { // Another store on the machine is not the one that the status describes.
+		c.Problems = problem.NewBoard(problem.Dir, "store", c.Logger)
+	}
+	if c.Memory, err = meminfo.Total(); err != nil {
+		return err
+	}
 	cfg, err := loadConfig(flags.Lookup("config").Value.String())
 	if err != nil {
 		return err

@@ -46,7 +46,7 @@ func (a *addresses) announce() error {
 		}
 	}
 	err := a.network.Book().SetOwn(peer.Entry{
-		ID: a.member.ID(), Name: a.config.Name, Addresses: addresses, Witness: a.config.Witness, Zone: a.config.Zone,
+		ID: a.member.ID(), Name: a.config.Name, Addresses: addresses, Witness: a.config.Witness, Zone: a.config.Zone, Quota: a.config.ownQuota(),
 	})
 	if len(a.entries()) > 1 {
 		a.poked.send() // Perhaps it is not alone any more.

@@ -11,8 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
+	"github.com/cairn-os/cairn/hack/frozen"
 	"github.com/cairn-os/cairn/pkg/store/peer"
 	"github.com/cairn-os/cairn/pkg/store/space"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
@@ -136,21 +135,21 @@ func TestFounderRejoins(t *testing.T) {
 	wantKeys(t, c.client(t, n), map[string]int{"/t/": 20})
 }
 
-// TestSpaceToStart: one of several members waits for a disk with some space; the only voter, without which nothing on its
-// machine goes on, does not, whether others could join it or not.
-func TestSpaceToStart(t *testing.T) {
+// TestStanding: a member knows before its start whether others can do without it, or may send it a snapshot.
+func TestStanding(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		voters int // noted; 0: nothing
+		voters int  // noted; 0: nothing
+		others bool // in the address book
 		c      Config
-		want   space.State
+		want   standing
 	}{
-		{"alone for good", 0, Config{}, space.Full},
-		{"founder", 0, Config{Network: &Network{}}, space.Full},
-		{"founder with a standby", 1, Config{Network: &Network{}}, space.Full},
-		{"one of three", 3, Config{Network: &Network{}}, space.Low},
-		{"joins", 0, Config{Network: &Network{}, Join: []string{"a:1"}}, space.Low},
-		{"the last voter", 1, Config{Network: &Network{}, Join: []string{"a:1"}}, space.Full},
+		{"alone for good", 0, false, Config{}, onlyMember},
+		{"founder", 0, false, Config{Network: &Network{}}, onlyMember},
+		{"founder with a standby", 1, true, Config{Network: &Network{}}, onlyVoter},
+		{"one of three", 3, true, Config{Network: &Network{}}, oneOfSeveral},
+		{"joins", 0, false, Config{Network: &Network{}, Join: []string{"a:1"}}, oneOfSeveral},
+		{"the last voter", 1, false, Config{Network: &Network{}, Join: []string{"a:1"}}, onlyMember},
 	} {
 		tt.c.Dir = t.TempDir()
 		if tt.voters > 0 {
@@ -158,8 +157,11 @@ func TestSpaceToStart(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if got, err := enough(tt.c); got != tt.want || err != nil {
-			t.Errorf("%s: starts with a disk that is %v, %v; want %v", tt.name, got, err, tt.want)
+		if tt.others {
+			frozen.Place(t, "book/1.0/addresses.json", tt.c.Dir, bookFile)
+		}
+		if got, err := newNode(tt.c).space.standing(); got != tt.want || err != nil {
+			t.Errorf("%s: standing %d, %v; want %d", tt.name, got, err, tt.want)
 		}
 	}
 }
@@ -206,19 +208,7 @@ func TestNothingLeft(t *testing.T) {
 	if err := os.Remove(filepath.Join(n.config.Dir, reserveFile)); err != nil {
 		t.Fatal(err)
 	}
-	till, err := os.Create(filepath.Join(n.config.Dir, "till"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer till.Close()
-	for size, at := int64(1<<30), int64(0); size >= 1<<20; {
-		if unix.Fallocate(int(till.Fd()), 0, at, size) == nil {
-			at += size
-		} else {
-			size /= 2
-		}
-	}
-	occupy(t, filepath.Join(n.config.Dir, "rest"))
+	takeSpace(t, n.config.Dir)
 	if u, err := space.Look(n.config.Dir); err != nil || u.Free > 0 {
 		t.Fatalf("%d bytes are free, %v; want none", u.Free, err)
 	}

@@ -39,9 +39,9 @@ func (a *api) forServers(h http.HandlerFunc) http.HandlerFunc {
 		who := callerOf(r.Context())
 		switch {
 		case who == nil || who.Witness:
-			problem(w, http.StatusForbidden, errors.New("a witness may not ask this of the store: ask on a server"))
+			writeProblem(w, http.StatusForbidden, errors.New("a witness may not ask this of the store: ask on a server"))
 		case !a.node.membership.isMember(r.Context(), who.ID):
-			problem(w, http.StatusForbidden, fmt.Errorf("%s is not a member of this store", member.Name(who.ID)))
+			writeProblem(w, http.StatusForbidden, fmt.Errorf("%s is not a member of this store", member.Name(who.ID)))
 		default:
 			h(w, r)
 		}
@@ -59,23 +59,23 @@ func forItself(h http.HandlerFunc) http.HandlerFunc {
 		}
 		var req storeapi.Join
 		if err := json.NewDecoder(r.Body).Decode(&req); err != nil {
-			problem(w, http.StatusBadRequest, err)
+			writeProblem(w, http.StatusBadRequest, err)
 			return
 		}
 		switch {
 		case uint64(req.ID) != who.ID || req.Name != who.Name:
-			problem(w, http.StatusForbidden, fmt.Errorf("the certificate is for %q (%s) and cannot be used to join as %q (%s): each member joins by itself, under the name in its certificate",
+			writeProblem(w, http.StatusForbidden, fmt.Errorf("the certificate is for %q (%s) and cannot be used to join as %q (%s): each member joins by itself, under the name in its certificate",
 				who.Name, member.Name(who.ID), req.Name, member.Name(uint64(req.ID))))
 			return
 		case who.Witness && !req.Witness:
-			problem(w, http.StatusForbidden, fmt.Errorf("the certificate of %q is a witness's: it cannot join as a server", who.Name))
+			writeProblem(w, http.StatusForbidden, fmt.Errorf("the certificate of %q is a witness's: it cannot join as a server", who.Name))
 			return
 		case who.Witness:
 			req.Replaces = 0 // Its name tells which member it was. It must not take the place of another one.
 		}
 		body, err := json.Marshal(req)
 		if err != nil {
-			problem(w, http.StatusInternalServerError, err)
+			writeProblem(w, http.StatusInternalServerError, err)
 			return
 		}
 		r.Body, r.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))

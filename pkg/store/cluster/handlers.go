@@ -36,7 +36,7 @@ func answer(f func(r *http.Request) (any, error)) http.HandlerFunc {
 		if errors.As(err, &f) {
 			code = f.code
 		}
-		problem(w, code, err)
+		writeProblem(w, code, err)
 	}
 }
 

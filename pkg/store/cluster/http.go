@@ -102,7 +102,7 @@ func (a *api) atLeader(h http.HandlerFunc) http.HandlerFunc {
 		case now.service != nil:
 			h(w, r)
 		case now.leader == 0 || now.leader == a.member.ID():
-			problem(w, http.StatusServiceUnavailable, errors.New("the store has no leader at the moment: is a quorum of its voters up?"))
+			writeProblem(w, http.StatusServiceUnavailable, errors.New("the store has no leader at the moment: is a quorum of its voters up?"))
 		case r.Header.Get(forwarded) != "":
 			writeJSON(w, http.StatusMisdirectedRequest, storeapi.Problem{Error: "this member does not lead", Leader: storeapi.ID(now.leader)})
 		default:
@@ -115,7 +115,7 @@ func (a *api) atLeader(h http.HandlerFunc) http.HandlerFunc {
 func (a *api) forward(w http.ResponseWriter, r *http.Request, to uint64) {
 	req, err := http.NewRequestWithContext(r.Context(), r.Method, "http://store"+r.URL.RequestURI(), r.Body)
 	if err != nil {
-		problem(w, http.StatusBadRequest, err)
+		writeProblem(w, http.StatusBadRequest, err)
 		return
 	}
 	req.Header.Set(forwarded, "1")
@@ -125,7 +125,7 @@ func (a *api) forward(w http.ResponseWriter, r *http.Request, to uint64) {
 	}}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		problem(w, http.StatusBadGateway, err)
+		writeProblem(w, http.StatusBadGateway, err)
 		return
 	}
 	defer resp.Body.Close()
@@ -139,7 +139,7 @@ func writeJSON(w http.ResponseWriter, code int, body any) {
 	_ = json.NewEncoder(w).Encode(body) // The caller sees a short body.
 }
 
-func problem(w http.ResponseWriter, code int, err error) {
+func writeProblem(w http.ResponseWriter, code int, err error) {
 	writeJSON(w, code, storeapi.Problem{Error: err.Error()})
 }
 
@@ -154,13 +154,13 @@ func (a *api) atMember(h http.HandlerFunc) http.HandlerFunc {
 		id, err := storeapi.ParseID(text)
 		switch {
 		case err != nil:
-			problem(w, http.StatusBadRequest, err)
+			writeProblem(w, http.StatusBadRequest, err)
 		case uint64(id) == a.member.ID():
 			h(w, r)
 		case r.Header.Get(forwarded) != "":
-			problem(w, http.StatusMisdirectedRequest, fmt.Errorf("this is not member %s", id))
+			writeProblem(w, http.StatusMisdirectedRequest, fmt.Errorf("this is not member %s", id))
 		case a.network == nil || len(a.node.addresses.entries()[uint64(id)].Addresses) == 0:
-			problem(w, http.StatusNotFound, fmt.Errorf("no address of member %s is known", id))
+			writeProblem(w, http.StatusNotFound, fmt.Errorf("no address of member %s is known", id))
 		default:
 			a.forward(w, r, uint64(id))
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/store/damage"
 	"github.com/cairn-os/cairn/pkg/store/member"
 	"github.com/cairn-os/cairn/pkg/store/peer"
@@ -81,8 +82,11 @@ type Config struct {
 	// SnapshotInterval is how often the leader takes a snapshot (0: 6 hours), SnapshotKeep how many it keeps (0: 5).
 	SnapshotInterval time.Duration
 	SnapshotKeep     int
-	Logger           *slog.Logger
-	Ready            func() // called once when clients are served
+	// Memory is the machine's, in bytes. It bounds the quota unless it is 0.
+	Memory   int64
+	Problems *problem.Board // gets what is wrong with the disk, the quota and the snapshots; may be nil
+	Logger   *slog.Logger
+	Ready    func() // called once when clients are served
 }
 
 // signal wakes a loop. Several signals before the loop wakes count as one.
@@ -176,6 +180,7 @@ func (n *Node) run(ctx context.Context) (err error) {
 	}
 	task("member", func() error { return n.guard(run) })
 	task("space", func() error { return n.followSpace(run) })
+	task("problems", func() error { n.report(run); return nil })
 	task("mark", func() error { n.mark(run); return nil })
 	if n.network != nil {
 		task("peers", func() error { return serveHTTP(run, n.api.peers, n.api.handler(false)) })

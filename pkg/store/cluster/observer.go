@@ -111,10 +111,20 @@ func (o *observer) views(ctx context.Context) map[uint64]view {
 	return views
 }
 
+// client returns a client of a member. The caller closes it.
+func (o *observer) client(id uint64) *storeapi.Client {
+	return storeapi.NewClient(func(ctx context.Context) (net.Conn, error) { return o.network.Dial(ctx, id, protocolMember) })
+}
+
 // statusOf asks a member for its own status.
-func (o *observer) statusOf(ctx context.Context, id uint64) (theirs storeapi.Status, err error) {
-	c := storeapi.NewClient(func(ctx context.Context) (net.Conn, error) { return o.network.Dial(ctx, id, protocolMember) })
+func (o *observer) statusOf(ctx context.Context, id uint64) (storeapi.Status, error) {
+	c := o.client(id)
 	defer c.Close()
+	return localStatus(ctx, c)
+}
+
+// localStatus asks the member of c for its own status.
+func localStatus(ctx context.Context, c *storeapi.Client) (theirs storeapi.Status, err error) {
 	ctx, cancel := context.WithTimeout(ctx, gossipLimit)
 	defer cancel()
 	err = c.Do(ctx, http.MethodGet, "/v1/status?local", nil, &theirs)

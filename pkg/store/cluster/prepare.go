@@ -21,6 +21,9 @@ const (
 	reserveFile = "reserve"
 	// startReserveFile is released only by a start on a full disk.
 	startReserveFile = "reserve-start"
+	// The same two for inodes.
+	inodesDir      = "reserve-inodes"
+	startInodesDir = "reserve-start-inodes"
 )
 
 // markInterval is how often the node notes how far the log has come.
@@ -152,18 +155,18 @@ func (p *preparation) mayBegin() error {
 }
 
 // others returns the other members in the address book.
-func (p *preparation) others() ([]peer.Entry, error) {
-	entries, err := peer.ReadBook(filepath.Join(p.config.Dir, bookFile))
+func (s *shared) others() ([]peer.Entry, error) {
+	entries, err := peer.ReadBook(filepath.Join(s.config.Dir, bookFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		p.log.Warn("store: the address book is damaged", "error", err)
+		s.log.Warn("store: the address book is damaged", "error", err)
 		return nil, nil
 	}
 	var others []peer.Entry
 	for _, e := range entries {
-		if e.Name != p.config.Name {
+		if e.Name != s.config.Name {
 			others = append(others, e)
 		}
 	}

@@ -147,7 +147,8 @@ func (n *Node) openService(ctx context.Context) (_ *service, err error) {
 	if err := s.pin.check(ctx); err != nil {
 		return nil, err
 	}
-	if s.backend, err = store.Open(ctx, store.Options{Connector: s.pin, Logger: n.log, Confirm: s.confirmer.confirm}); err != nil {
+	quota, _ := n.membership.quota(ctx)
+	if s.backend, err = store.Open(ctx, store.Options{Connector: s.pin, Logger: n.log, Quota: quota, Confirm: s.confirmer.confirm}); err != nil {
 		return nil, err
 	}
 	run, stop := context.WithCancel(context.Background())

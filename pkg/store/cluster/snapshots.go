@@ -12,11 +12,16 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/store/snapshot"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
+
+// keeperAgain is the pause after the directory of the snapshots could not be made, as on a full disk.
+const keeperAgain = time.Minute
 
 // snapshotsDir returns the directory of a node's snapshots.
 func snapshotsDir(dir string) string { return filepath.Join(dir, "snapshots") }
@@ -49,12 +54,17 @@ func (sn *snapshots) keeper() (*snapshot.Keeper, error) {
 // keep takes snapshots on schedule until ctx ends, which is when this member stops leading. A snapshot that is being read back at
 // that moment is finished first.
 func (sn *snapshots) keep(ctx context.Context, s *service) {
-	k, err := sn.keeper()
-	if err != nil {
-		sn.log.Warn("store: no snapshots are taken", "error", err)
-		return
+	for {
+		k, err := sn.keeper()
+		if err == nil {
+			k.Run(ctx, s.backend)
+			return
+		}
+		sn.log.Warn("store: no snapshots are taken", "error", err, "again", keeperAgain)
+		if retry.Pause(ctx, keeperAgain) != nil {
+			return
+		}
 	}
-	k.Run(ctx, s.backend)
 }
 
 // addTo adds the newest snapshot here to the status, and on the leader the error of the last attempt.
@@ -62,11 +72,19 @@ func (sn *snapshots) addTo(s *storeapi.Status, leads bool) {
 	if all, err := sn.list(); err == nil && len(all) > 0 {
 		s.Snapshot = &all[0]
 	}
-	if k, err := sn.keeper(); err != nil {
-		s.SnapshotError = err.Error()
-	} else if leads {
-		s.SnapshotError = k.Status().Error
+	s.SnapshotError = sn.lastError(leads)
+}
+
+// lastError returns why this member cannot keep snapshots, or on the leader why the last attempt failed.
+func (sn *snapshots) lastError(leads bool) string {
+	k, err := sn.keeper()
+	switch {
+	case err != nil:
+		return err.Error()
+	case leads:
+		return k.Status().Error
 	}
+	return ""
 }
 
 func (sn *snapshots) list() ([]storeapi.Snapshot, error) {
@@ -97,21 +115,21 @@ func (sn *snapshots) handleDownload(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
 	files, err := snapshot.List(snapshotsDir(sn.config.Dir))
 	if err != nil {
-		problem(w, http.StatusInternalServerError, err)
+		writeProblem(w, http.StatusInternalServerError, err)
 		return
 	}
 	i := slices.IndexFunc(files, func(f snapshot.File) bool { return filepath.Base(f.Path) == name })
 	if i < 0 {
-		problem(w, http.StatusNotFound, fmt.Errorf("no snapshot %q on this member", name))
+		writeProblem(w, http.StatusNotFound, fmt.Errorf("no snapshot %q on this member", name))
 		return
 	}
 	f, err := os.Open(files[i].Path)
 	if errors.Is(err, fs.ErrNotExist) {
-		problem(w, http.StatusNotFound, fmt.Errorf("snapshot %q was removed: newer ones took its place", name))
+		writeProblem(w, http.StatusNotFound, fmt.Errorf("snapshot %q was removed: newer ones took its place", name))
 		return
 	}
 	if err != nil {
-		problem(w, http.StatusInternalServerError, err)
+		writeProblem(w, http.StatusInternalServerError, err)
 		return
 	}
 	defer f.Close()

@@ -60,6 +60,7 @@ func (a *api) leaderStatus(ctx context.Context, from *service, s *storeapi.Statu
 		s.Revision, s.Quorum = revision, true
 	}
 	s.Size, _ = from.backend.DbSize(ctx) // 0 when it cannot be read.
+	s.Usage = a.node.membership.usage(ctx, from.backend)
 	a.addMembers(ctx, s)
 }
 
@@ -99,7 +100,7 @@ func (a *api) addLeaderStatus(ctx context.Context, leader uint64, s *storeapi.St
 		return
 	}
 	s.Quorum, s.Revision, s.Size, s.Members = theirs.Quorum, theirs.Revision, theirs.Size, theirs.Members
-	s.SnapshotError = theirs.SnapshotError
+	s.Usage, s.SnapshotError = theirs.Usage, theirs.SnapshotError
 	if theirs.Snapshot != nil && (s.Snapshot == nil || theirs.Snapshot.Revision > s.Snapshot.Revision) {
 		s.Snapshot = theirs.Snapshot
 	}

@@ -76,6 +76,7 @@ func inspectDir(dir string, lastCopy bool) (Report, error) {
 	in.log()
 	in.identity()
 	in.compareMark()
+	in.report.open = in.open
 	return in.report, nil
 }
 

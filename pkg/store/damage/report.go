@@ -49,6 +49,8 @@ type Report struct {
 	Term, Vote uint64
 	// LastIndex and LastTerm are those of the last entry that dqlite would load.
 	LastIndex, LastTerm uint64
+
+	open []*segment // in the order of their numbers
 }
 
 // State is the worst state of all findings, and Whole without any.

@@ -22,11 +22,14 @@ type Entry struct {
 	Sequence  uint64   // grows with each change, which only the member itself makes
 	Witness   bool
 	Zone      string // failure domain
+	// Quota is the size of the objects that its machine can hold, in bytes. Release 0.1.0 tells none, and passes the entries of
+	// others on without it.
+	Quota int64
 }
 
 func (e Entry) equal(o Entry) bool {
 	return e.ID == o.ID && e.Name == o.Name && slices.Equal(e.Addresses, o.Addresses) && e.Sequence == o.Sequence &&
-		e.Witness == o.Witness && e.Zone == o.Zone
+		e.Witness == o.Witness && e.Zone == o.Zone && e.Quota == o.Quota
 }
 
 // Book holds the newest Entry of each member. It writes its file only when something changes. The file is only a hint: if it is
@@ -99,7 +102,14 @@ func (b *Book) Merge(entries []Entry) bool {
 			continue
 		}
 		old, known := b.entries[e.ID]
+		completes := e.Sequence == old.Sequence && old.Quota == 0 && e.ID != b.own
+		if e.Sequence == old.Sequence && e.Quota == 0 {
+			e.Quota = old.Quota
+		}
 		switch {
+		case completes:
+			old.Quota = e.Quota
+			b.put(old)
 		case known && e.Sequence <= old.Sequence && e.ID != b.own:
 		case e.ID == b.own:
 			b.outdo(e)

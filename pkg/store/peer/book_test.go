@@ -25,6 +25,23 @@ func newBook(t *testing.T) (*Book, *bytes.Buffer) {
 
 func (b *Book) reopen() *Book { return openBook(b.path, b.own, b.log) }
 
+// TestQuotaThroughEarlierRelease: a member of 0.1.0 passes entries on without their quota.
+func TestQuotaThroughEarlierRelease(t *testing.T) {
+	b, _ := newBook(t)
+	bare := []Entry{entry(1, 1, "10.0.0.1:2380"), entry(2, 3, "10.0.0.2:2380")}
+	whole := []Entry{bare[0], bare[1]}
+	whole[0].Quota, whole[1].Quota = 64<<20, 32<<20
+	if err := b.SetOwn(whole[0]); err != nil {
+		t.Fatal(err)
+	}
+	if !b.Merge(bare) || !b.Merge(whole) || b.Merge(bare) {
+		t.Error("want news only from the first two exchanges")
+	}
+	if diff := cmp.Diff(whole, b.reopen().All()); diff != "" {
+		t.Error(diff)
+	}
+}
+
 func TestBook(t *testing.T) {
 	b, log := newBook(t)
 	setOwn := func(addresses ...string) {

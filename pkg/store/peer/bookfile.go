@@ -38,11 +38,12 @@ type wireEntry struct {
 	Sequence  uint64   `json:"sequence"`
 	Witness   bool     `json:"witness,omitempty"`
 	Zone      string   `json:"zone,omitempty"`
+	Quota     int64    `json:"quota,omitempty"`
 }
 
 // MarshalJSON writes the entry for the file and for other members.
 func (e Entry) MarshalJSON() ([]byte, error) {
-	return json.Marshal(wireEntry{fmt.Sprintf("%016x", e.ID), e.Name, e.Addresses, e.Sequence, e.Witness, e.Zone})
+	return json.Marshal(wireEntry{fmt.Sprintf("%016x", e.ID), e.Name, e.Addresses, e.Sequence, e.Witness, e.Zone, e.Quota})
 }
 
 // UnmarshalJSON reads what MarshalJSON wrote.
@@ -55,7 +56,7 @@ func (e *Entry) UnmarshalJSON(data []byte) error {
 	if err != nil || len(w.ID) != 16 {
 		return fmt.Errorf("member ID %q: must be 16 hexadecimal digits", w.ID)
 	}
-	*e = Entry{id, w.Name, w.Addresses, w.Sequence, w.Witness, w.Zone}
+	*e = Entry{id, w.Name, w.Addresses, w.Sequence, w.Witness, w.Zone, w.Quota}
 	return nil
 }
 

@@ -14,3 +14,12 @@ func TestFrozenBook(t *testing.T) {
 	}
 	frozen.Same(t, sample, bookFile{bookVersion, got})
 }
+
+func TestFrozenBookWithQuota(t *testing.T) {
+	const sample = "book/1.1/addresses.json"
+	got, err := ReadBook(frozen.Place(t, sample, t.TempDir(), "addresses.json"))
+	if err != nil || len(got) != 1 || got[0].Quota != 64<<20 {
+		t.Errorf("ReadBook = %+v, %v; want a member with a quota of 64 MiB", got, err)
+	}
+	frozen.Same(t, sample, bookFile{bookVersion, got})
+}

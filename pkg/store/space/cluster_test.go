@@ -111,13 +111,13 @@ func (v *voters) keep(dir string, id uint64) error {
 		}
 		m := v.get(id)
 		switch {
-		case s == space.Exhausted && m != nil:
+		case s.State() == space.Exhausted && m != nil:
 			v.handOver(m)
 			v.mu.Lock()
 			delete(v.members, id)
 			v.mu.Unlock()
 			fmt.Println("stop", m.Close())
-		case s < space.Full && m == nil:
+		case s.State() < space.Full && m == nil:
 			r, err := damage.Inspect(dir)
 			if err := errors.Join(err, r.Err()); err != nil {
 				return err

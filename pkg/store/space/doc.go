@@ -32,12 +32,13 @@
 //
 // # The rules
 //
-//   - Full: refuse writes, so that clients get an error that names the cause. The leader of several should hand over.
+//   - Full: refuse new objects, so that clients get an error that names the cause. The leader of several should hand over.
 //   - Exhausted: hand over and stop the member if it is one of several; a lone one refuses writes and stays. Start it when
-//     the state is better than Full: damage.Inspect first, as before each start. Then it has not written behind a missing
+//     it has room for a snapshot: damage.Inspect first, as before each start. Then it has not written behind a missing
 //     snapshot, since it was stopped while nothing could be written.
 //   - A start on a full disk releases a second reserve: whoever filled the disk has used the first one as well. Without it a lone
 //     server would never come back, because what could make space needs the store.
+//   - Without inodes dqlite fails as it does without space. They have the same states, and reserves of their own.
 //   - ext4 reserves blocks for processes with CAP_SYS_RESOURCE (init's mount option resuid). The store may use them, pods may not.
 //     So pods alone do not exhaust the disk for the store.
 package space

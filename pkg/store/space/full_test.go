@@ -398,7 +398,7 @@ func TestMonitor(t *testing.T) {
 			_, free = fill(t, at, c.leave)
 		}
 		s, u, err := m.Look()
-		if err != nil || s != c.want {
+		if err != nil || s.State() != c.want {
 			t.Errorf("%s: %v with %d MiB free, %v; want %v", c.name, s, u.Free>>20, err, c.want)
 		}
 		if held := reserve.Held() == reserve.Size(); held != c.held {

@@ -2,6 +2,7 @@ package space
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -41,8 +42,8 @@ func (s State) String() string {
 	}
 }
 
-// Thresholds are the free bytes below which a state begins. Each state ends at a quarter more. Low and Full do not count the
-// reserve, Exhausted counts all free bytes.
+// Thresholds are the free bytes or inodes below which a state begins. Each state ends at a quarter more. Low and Full do not count the
+// reserve, Exhausted counts all that is free.
 type Thresholds struct{ Low, Full, Exhausted int64 }
 
 // DefaultThresholds returns the thresholds for a file system of the given size. Full leaves room for what dqlite writes until the
@@ -54,7 +55,13 @@ func DefaultThresholds(size int64) Thresholds {
 	return t
 }
 
-// Next returns the state that follows s. free are the free bytes beyond the reserve, all the free bytes in total.
+// inodeThresholds returns the thresholds for a file system with so many inodes. One that has no fixed number tells 0, and is never
+// short of them.
+func inodeThresholds(inodes int64) Thresholds {
+	return Thresholds{Low: min(4096, inodes/8), Full: min(64, inodes/16), Exhausted: min(16, inodes/32)}
+}
+
+// Next returns the state that follows s. free is what is free beyond the reserve, all what is free in total.
 func (t Thresholds) Next(s State, free, all int64) State {
 	short := func(free, limit int64, in bool) bool {
 		if in {
@@ -81,10 +88,15 @@ const (
 	nearInterval = time.Second
 	// near is how much is written in an interval at 100 MB/s.
 	near = 1 << 30
+	// nearInodes is how many files are created in an interval at 10,000 a second.
+	nearInodes = 100_000
 )
 
-// Usage is a file system's size and what the store can still write to it, in bytes.
-type Usage struct{ Size, Free int64 }
+// Usage is a file system's size and what the store can still write to it.
+type Usage struct {
+	Size, Free         int64 // in bytes
+	Inodes, FreeInodes int64
+}
 
 // kernelPool is the most that ext4 keeps for itself, which nobody can write (ext4_set_resv_clusters).
 const kernelPool = 16 << 20
@@ -97,22 +109,19 @@ func Look(dir string) (Usage, error) {
 		return Usage{}, fmt.Errorf("look for space: %w", &os.PathError{Op: "statfs", Path: dir, Err: err})
 	}
 	free := max(int64(st.Bavail)*int64(st.Bsize), int64(st.Bfree)*int64(st.Bsize)-kernelPool)
-	return Usage{Size: int64(st.Blocks) * int64(st.Bsize), Free: free}, nil
+	return Usage{Size: int64(st.Blocks) * int64(st.Bsize), Free: free, Inodes: int64(st.Files), FreeInodes: int64(st.Ffree)}, nil
 }
 
-// Monitor watches the space on a file system. Its methods may be called at any
-// time.
+// Monitor watches the space and the inodes of a file system. Its methods may be called at any time.
 type Monitor struct {
-	dir        string
-	reserve    *Reserve
-	start      *Reserve // see KeepForStart
-	thresholds Thresholds
-	log        *slog.Logger
-	now        chan struct{}
+	dir string
+	log *slog.Logger
+	now chan struct{}
 
-	mu    sync.Mutex
-	state State
-	// complained: it was logged that the reserve cannot be allocated.
+	mu            sync.Mutex
+	bytes, inodes resource
+	last          Shortage
+	// complained: it was logged that a reserve cannot be allocated.
 	complained bool
 }
 
@@ -126,11 +135,24 @@ func NewMonitor(dir string, reserve *Reserve, t Thresholds, log *slog.Logger) (*
 	if t == (Thresholds{}) {
 		t = DefaultThresholds(u.Size)
 	}
-	return &Monitor{dir: dir, reserve: reserve, thresholds: t, log: log, now: make(chan struct{}, 1)}, nil
+	m := &Monitor{
+		dir: dir, log: log, now: make(chan struct{}, 1),
+		bytes:  resource{thresholds: t, reserve: nothing{}, start: nothing{}},
+		inodes: resource{thresholds: inodeThresholds(u.Inodes), reserve: nothing{}, start: nothing{}},
+	}
+	if reserve != nil {
+		m.bytes.reserve = reserve
+	}
+	return m, nil
 }
 
 // KeepForStart makes the Monitor allocate r as well, when there is plenty of space. The Monitor never releases r. Call it before Run.
-func (m *Monitor) KeepForStart(r *Reserve) { m.start = r }
+func (m *Monitor) KeepForStart(r *Reserve) { m.bytes.start = r }
+
+// KeepInodes makes the Monitor keep two reserves of inodes, as it keeps those of bytes. Call it before Run.
+func (m *Monitor) KeepInodes(reserve, start *Inodes) {
+	m.inodes.reserve, m.inodes.start = reserve, start
+}
 
 // Check makes Run look at once. Call it after an error that a full disk may have caused.
 func (m *Monitor) Check() {
@@ -140,11 +162,11 @@ func (m *Monitor) Check() {
 	}
 }
 
-// Run calls changed at the start and whenever the state changes, until ctx ends. Each look costs a statfs and a stat.
-func (m *Monitor) Run(ctx context.Context, changed func(State, Usage)) {
+// Run calls changed at the start and whenever the shortage changes, until ctx ends.
+func (m *Monitor) Run(ctx context.Context, changed func(Shortage)) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	told := State(-1)
+	var told *Shortage
 	for {
 		select {
 		case <-ctx.Done():
@@ -156,11 +178,11 @@ func (m *Monitor) Run(ctx context.Context, changed func(State, Usage)) {
 		if s, u, err := m.Look(); err != nil {
 			m.log.Error("store: space on the disk is not known", "error", err)
 		} else {
-			if s != told {
-				told = s
-				changed(s, u)
+			if told == nil || s != *told {
+				told = &s
+				changed(s)
 			}
-			if u.Free < near {
+			if u.Free < near || u.Inodes > 0 && u.FreeInodes < nearInodes {
 				next = nearInterval
 			}
 		}
@@ -168,52 +190,29 @@ func (m *Monitor) Run(ctx context.Context, changed func(State, Usage)) {
 	}
 }
 
-// Look returns the state now, and releases or allocates the reserve accordingly. The usage does not count the reserve as free.
-// Call it before a member's start, which needs some space.
-func (m *Monitor) Look() (State, Usage, error) {
+// Look returns the shortage and the usage now, and then releases or allocates the reserves accordingly.
+func (m *Monitor) Look() (Shortage, Usage, error) { return m.LookAhead(0) }
+
+// LookAhead is Look with the shortage that follows when so many bytes more are taken. Call it before a member's start.
+func (m *Monitor) LookAhead(bytes int64) (Shortage, Usage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	u, err := Look(m.dir)
 	if err != nil {
-		return m.state, u, err
+		return m.last, u, err
 	}
-	var held int64
-	all := u.Free
-	if m.reserve != nil {
-		// It counts the reserve as taken, because its release does not end the shortage.
-		held = m.reserve.Held()
-		u.Free = max(0, u.Free-m.reserve.Size()+held)
+	var s Shortage
+	var bytesErr, inodesErr error
+	s.Bytes, bytesErr = m.bytes.follow(u.Free - bytes)
+	s.Inodes, inodesErr = m.inodes.follow(u.FreeInodes)
+	if s != m.last {
+		m.log.Warn("store: space on the disk", "bytes", s.Bytes.State, "inodes", s.Inodes.State,
+			"free_mib", u.Free>>20, "size_mib", u.Size>>20, "free_inodes", u.FreeInodes)
 	}
-	was := m.state
-	m.state = m.thresholds.Next(was, u.Free, all)
-	if m.state != was {
-		m.log.Warn("store: space on the disk", "was", was, "is", m.state, "free_mib", u.Free>>20, "size_mib", u.Size>>20)
-	}
-	if m.reserve != nil {
-		m.settle(held, u.Free)
-	}
-	return m.state, u, nil
-}
-
-// settle releases or rebuilds the reserve, which takes held bytes. It rebuilds the reserve for a start if the state is OK
-// afterwards too. free are the free bytes beyond the reserve.
-func (m *Monitor) settle(held, free int64) {
-	var err error
-	switch {
-	case m.state >= Full && held > 0:
-		err = m.reserve.Release()
-	case m.state == OK && held < m.reserve.Size():
-		err = m.reserve.Rebuild()
-	case m.state == OK && m.canRebuildStart(free):
-		err = m.start.Rebuild()
-	}
+	err = errors.Join(bytesErr, inodesErr)
 	if err != nil && !m.complained {
 		m.log.Error("store: the reserve of space", "error", err)
 	}
-	m.complained = err != nil
-}
-
-// canRebuildStart reports whether the reserve for a start lacks space, and the disk has enough for all of it.
-func (m *Monitor) canRebuildStart(free int64) bool {
-	return m.start != nil && m.start.Held() < m.start.Size() && m.thresholds.Next(Low, free-m.start.Size(), free) == OK
+	m.last, m.complained = s, err != nil
+	return s, u, nil
 }

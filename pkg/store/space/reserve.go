@@ -43,7 +43,11 @@ func NewReserve(path string, size int64) (*Reserve, error) {
 // Monitor.KeepForStart). It is larger than the other one, so that the cluster works again after the start, and something can make
 // space.
 func StartReserve(path string) *Reserve {
-	return &Reserve{path: path, share: startShare, size: 3 * DefaultReserve}
+	r := &Reserve{path: path, share: startShare, size: 3 * DefaultReserve}
+	if u, err := Look(filepath.Dir(path)); err == nil { // Rebuild reports the error.
+		r.size = min(r.size, u.Size/startShare)
+	}
+	return r
 }
 
 // Release frees the space.

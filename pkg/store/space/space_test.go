@@ -95,8 +95,8 @@ func TestRun(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		told := 0
-		m.Run(ctx, func(s State, _ Usage) {
-			if told++; s != c.want {
+		m.Run(ctx, func(s Shortage) {
+			if told++; s.State() != c.want {
 				t.Errorf("%+v: state %v; want %v", c.limits, s, c.want)
 			}
 			m.Check()

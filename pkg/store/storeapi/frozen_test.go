@@ -20,3 +20,13 @@ func TestFrozenMessages(t *testing.T) {
 	}
 	frozen.Same(t, sample, got)
 }
+
+func TestFrozenUsage(t *testing.T) {
+	const sample = "members/1.1/status.json"
+	var got Status
+	frozen.Decode(t, sample, &got)
+	if u := got.Usage; u == nil || !u.AtQuota || u.Quota != 32<<20 || u.Largest.Resource != "configmaps" {
+		t.Errorf("the usage = %+v; want 32 MiB that ConfigMaps have filled", u)
+	}
+	frozen.Same(t, sample, got)
+}

@@ -59,6 +59,7 @@ type Status struct {
 	Quorum   bool     `json:"quorum"`
 	Revision int64    `json:"revision,omitempty"` // the leader's
 	Size     int64    `json:"size,omitempty"`     // of the database in bytes; the leader's
+	Usage    *Usage   `json:"usage,omitempty"`    // the leader's
 	Members  []Member `json:"members,omitempty"`
 	Disk     Disk     `json:"disk"`
 	// Snapshot is the newest one on this member and on the leader.
@@ -67,6 +68,29 @@ type Status struct {
 	SnapshotError string `json:"snapshotError,omitempty"`
 	// Loss is what this member lost by a rollback, until the next upgrade.
 	Loss *Loss `json:"loss,omitempty"`
+}
+
+// Usage says how full the store is.
+type Usage struct {
+	// Used is the size of the live objects before compression, and Quota its bound, in bytes.
+	Used  int64 `json:"used"`
+	Quota int64 `json:"quota"`
+	// QuotaOf is the name of the member whose memory or disk sets the quota.
+	QuotaOf string `json:"quotaOf"`
+	// NearQuota says that the store drops events, AtQuota that it refuses new objects.
+	NearQuota bool `json:"nearQuota,omitempty"`
+	AtQuota   bool `json:"atQuota,omitempty"`
+	// DiskFull says that the store refuses new objects, because the leader's disk has no space or no inodes.
+	DiskFull bool `json:"diskFull,omitempty"`
+	// Largest is set near and at the quota.
+	Largest Group `json:"largest,omitzero"`
+}
+
+// Group is the objects of one resource in one namespace.
+type Group struct {
+	Resource  string `json:"resource"`
+	Namespace string `json:"namespace,omitempty"`
+	Size      int64  `json:"size"` // in bytes
 }
 
 // Loss says that a rollback restored the snapshot from before the upgrade, because a newer release had written the data.
