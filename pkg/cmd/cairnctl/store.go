@@ -132,6 +132,9 @@ func printStore(w io.Writer, s storeapi.Status) error {
 	fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Quorum), votersText(s))
 	fmt.Fprintf(t, "Revision\t%s\n", dash(s.Revision != 0, fmt.Sprint(s.Revision)))
 	fmt.Fprintf(t, "Size\t%s\n", dash(s.Size != 0, mebibytes(s.Size)))
+	if u := s.Usage; u != nil {
+		fmt.Fprintf(t, "Quota\t%s of %s in use; set by %s\n", mebibytes(u.Used), mebibytes(u.Quota), u.QuotaOf)
+	}
 	fmt.Fprintf(t, "Disk here\t%s for a durable write; heartbeat %s, election %s\n", round(s.Disk.Sync), round(s.Disk.Heartbeat), round(s.Disk.Election))
 	fmt.Fprintf(t, "Snapshot\t%s\n", snapshotText(s))
 	if s.SnapshotError != "" {

@@ -100,7 +100,8 @@ func exampleStore() storeapi.Status {
 	taken := exampleSnapshot()
 	return storeapi.Status{
 		ID: 0xa, Name: "till-1", Phase: "follower", Leader: 0xb, Term: 7, Quorum: true, Revision: 4800, Size: 24 << 20, Snapshot: &taken,
-		Disk: storeapi.Disk{Sync: 2100 * time.Microsecond, Heartbeat: 150 * time.Millisecond, Election: 1500 * time.Millisecond},
+		Usage: &storeapi.Usage{Used: 20 << 20, Quota: 60 << 20, QuotaOf: "till-1"},
+		Disk:  storeapi.Disk{Sync: 2100 * time.Microsecond, Heartbeat: 150 * time.Millisecond, Election: 1500 * time.Millisecond},
 		Members: []storeapi.Member{
 			{ID: 0xa, Name: "till-1", Role: "voter", Online: true, Zone: "east", Addresses: []string{"10.0.0.1:2380"}},
 			{ID: 0xb, Name: "till-2", Role: "voter", Leader: true, Online: true, Addresses: []string{"10.0.0.2:2380"}},
