@@ -173,20 +173,38 @@ var unread = []struct {
 	{nodeKeys + " cairn.cluster.external_ip", func(m *member) bool { return m.Role == membership.Witness }, "a witness is no Kubernetes node"},
 }
 
+// registration lists the kubelet's arguments that count only when it registers its Node, and the keys that work at any time.
+var registration = map[string]string{"node-labels": "cairn.labels", "register-with-taints": "cairn.taints"}
+
 // checkUnread returns an error for each key with a new value that this machine never reads.
 func (m *member) checkUnread(from, to *config.Config) (errs []error) {
-	var added []string
-	for _, line := range config.Difference(from, to) {
-		if strings.HasPrefix(line, "+") {
-			added = append(added, pathOf(line))
-		}
-	}
+	added := newValues(from, to)
 	for _, u := range unread {
 		for key := range strings.FieldsSeq(u.keys) {
-			if u.by(m) && slices.ContainsFunc(added, func(path string) bool { return below(path, key) }) {
+			if u.by(m) && slices.ContainsFunc(added, func(s config.Setting) bool { return below(s.Path, key) }) {
 				errs = append(errs, fmt.Errorf("%s has no effect on this machine: %s", key, u.why))
 			}
 		}
 	}
+	for _, s := range added {
+		if name, _, _ := strings.Cut(s.Value, "="); s.Path == "cairn.cluster.kubelet_args" && registration[name] != "" {
+			errs = append(errs, fmt.Errorf("%s has %s, which has no effect on a Node that exists: use %s", s.Path, name, registration[name]))
+		}
+	}
 	return errs
+}
+
+// newValues returns the settings that only to has. Their paths end before a list's index: a value that moves up is not new.
+func newValues(from, to *config.Config) (added []config.Setting) {
+	had := map[config.Setting]bool{}
+	for _, s := range from.Settings() {
+		s.Path, _, _ = strings.Cut(s.Path, "[")
+		had[s] = true
+	}
+	for _, s := range to.Settings() {
+		if s.Path, _, _ = strings.Cut(s.Path, "["); !had[s] {
+			added = append(added, s)
+		}
+	}
+	return added
 }

@@ -79,7 +79,9 @@ func TestFixedKeys(t *testing.T) {
 		{"agent token on a further server", server, joined + ", role: server", joined + ", role: server, agent_token: mQ9sLtB4vNc81kR7", "agent_token", ""},
 		{"audit on an agent", agent, joined, joined + ", cluster: {audit: true}", "cluster.audit", ""},
 		{"labels on a witness", witness, joined + ", role: witness", joined + ", role: witness, labels: {a: b}", "labels", ""},
+		{"labels by the kubelet", first, "", "cluster: {kubelet_args: [node-labels=a=b]}", "cluster.kubelet_args", ""},
 
+		{"an old argument moves up", first, "cluster: {kubelet_args: [v=2, node-labels=a=b]}", "cluster: {kubelet_args: [node-labels=a=b]}", "", ""},
 		{"no cluster yet", t.TempDir(), "", pods, "", ""},
 		{"the cluster's own values", first, "", "cluster: {pod_cidr: [10.42.0.0/16], flannel: vxlan, disable: [traefik]}", "", ""},
 		{"other keys", special, own, own + ", labels: {a: b}, agent_token: mQ9sLtB4vNc81kR7", "", ""},
