@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/addons"
 	"github.com/cairn-os/cairn/pkg/kube/control"
+	"github.com/cairn-os/cairn/pkg/kube/control/deadpods"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/nodes"
 	"github.com/cairn-os/cairn/pkg/layout"
@@ -54,6 +55,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	o.Controllers = []control.Controller{
 		{Name: "nodes", Run: func(ctx context.Context, client kubernetes.Interface) error { return d.keepNodes(ctx, client, o) }},
 		{Name: "upgrades", Run: func(ctx context.Context, client kubernetes.Interface) error { return d.rollOut(ctx, client, o) }},
+		{Name: "dead pods", Run: func(ctx context.Context, client kubernetes.Interface) error { return deadpods.Run(ctx, client, d.log) }},
 		{Name: "approver", Run: func(ctx context.Context, client kubernetes.Interface) error { return d.approve(ctx, client, o) }},
 	}
 	if o.StoreSocket != "" {

@@ -14,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
+	"github.com/cairn-os/cairn/pkg/kube/control/deadpods"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
 )
 
@@ -64,10 +65,10 @@ func recordPolicy() *admissionv1.ValidatingAdmissionPolicy {
 func podPolicy() *admissionv1.ValidatingAdmissionPolicy {
 	return kubeletPolicy(podPolicyName, "pods/status", admissionv1.Validation{
 		Expression: "!has(object.status.conditions)" +
-			" || !object.status.conditions.exists(c, c.type == 'DisruptionTarget' && has(c.message) && c.message.contains('node shutdown'))" +
+			" || !object.status.conditions.exists(c, c.type == 'DisruptionTarget' && has(c.message) && c.message.contains('" + deadpods.EndedMessage + "'))" +
 			" || has(object.metadata.ownerReferences) || has(object.metadata.deletionTimestamp) || object.spec.restartPolicy == 'Never'",
 		Message: "the pod starts again with its machine, because nothing would replace it",
-	})
+	}, deadpods.NoRejections())
 }
 
 // kubeletPolicy returns a policy for what kubelets create and update.

@@ -79,6 +79,47 @@ func testPodPolicy(t *testing.T, server *apiservertest.Server) {
 			t.Errorf("%s cannot end: %v", name, err)
 		}
 	}
+	testRejections(t, admin, kubelet, replicaSet)
+}
+
+// testRejections has a kubelet reject pods that arrive while its machine goes down. Only those may fail whose replacement goes elsewhere.
+func testRejections(t *testing.T, admin, kubelet kubernetes.Interface, owner metav1.OwnerReference) {
+	pods := admin.CoreV1().Pods("shop")
+	for name, tt := range map[string]struct {
+		change func(*corev1.Pod)
+		reason string
+		waits  bool
+	}{
+		"usual":     {func(*corev1.Pod) {}, "NodeShutdown", false},
+		"tolerant":  {func(p *corev1.Pod) { p.Spec.Tolerations = []corev1.Toleration{{Operator: corev1.TolerationOpExists}} }, "NodeShutdown", true},
+		"pinned":    {func(p *corev1.Pod) { p.Spec.NodeName = "till-1" }, "NodeShutdown", true},
+		"bare":      {func(p *corev1.Pod) { p.OwnerReferences = nil }, "NodeShutdown", true},
+		"too-large": {func(p *corev1.Pod) { p.Spec.NodeName = "till-1" }, "OutOfmemory", false},
+	} {
+		pod := &corev1.Pod{
+			ObjectMeta: metav1.ObjectMeta{Name: name, OwnerReferences: []metav1.OwnerReference{owner}},
+			Spec:       corev1.PodSpec{AutomountServiceAccountToken: new(false), Containers: []corev1.Container{{Name: "till", Image: "till"}}},
+		}
+		tt.change(pod)
+		_, err := pods.Create(t.Context(), pod, metav1.CreateOptions{})
+		if err == nil && pod.Spec.NodeName == "" {
+			err = pods.Bind(t.Context(), &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: name}, Target: corev1.ObjectReference{Name: "till-1"}}, metav1.CreateOptions{})
+		}
+		if err == nil {
+			pod, err = pods.Get(t.Context(), name, metav1.GetOptions{})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		pod.Status = corev1.PodStatus{Phase: corev1.PodFailed, Reason: tt.reason, QOSClass: pod.Status.QOSClass}
+		_, err = kubelet.CoreV1().Pods("shop").UpdateStatus(t.Context(), pod, metav1.UpdateOptions{})
+		if refused := apierrors.IsForbidden(err) && strings.Contains(err.Error(), podPolicyName); refused != tt.waits || err != nil && !refused {
+			t.Errorf("reject the pod %s: %v; want that refused: %v", name, err, tt.waits)
+		}
+		if err := pods.Delete(t.Context(), name, *metav1.NewDeleteOptions(0)); err != nil {
+			t.Fatal(err)
+		}
+	}
 }
 
 // testOwnNode has a machine's daemon do to its Node what it does around an upgrade, with the rights of a kubelet in a cluster
