@@ -101,6 +101,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if err := n.limitLogs(ctx, &server.KubeletConfiguration); err != nil { // pods may run already
+		return err
+	}
 	select {
 	case <-ctx.Done():
 		return nil
@@ -188,6 +191,8 @@ func (n *node) kubeletServer(h host) (*options.KubeletServer, error) {
 	s.EvictionHard = map[string]string{
 		"memory.available": "64Mi", "nodefs.available": "5%", "nodefs.inodesFree": "5%", "imagefs.available": "5%",
 	}
+	// Of 5 minutes, in which pods would have no other machine to go to.
+	s.EvictionPressureTransitionPeriod.Duration = 30 * time.Second
 	s.ShutdownGracePeriod.Duration = shutdownPeriod
 	if err := n.applyKubeletArgs(s); err != nil {
 		return nil, err

@@ -47,6 +47,9 @@ func TestKubeletServer(t *testing.T) {
 		if s.Authentication.Anonymous.Enabled || s.ReadOnlyPort != 0 || s.Authorization.Mode != "Webhook" {
 			t.Error("the kubelet answers strangers")
 		}
+		if wait := s.EvictionPressureTransitionPeriod.Duration; wait > 30*time.Second {
+			t.Errorf("after a full disk is freed, pods wait for %v", wait)
+		}
 		if s.MaxPods != 42 {
 			t.Errorf("max pods = %d; want the owner's argument, 42", s.MaxPods)
 		}
