@@ -25,21 +25,40 @@ const (
 	lookInterval = 200 * time.Millisecond
 	// stopLimit is longer than init lets a process take to stop.
 	stopLimit = time.Minute
-	// readyLimit is how long WhileStopped waits for a process to be ready.
+	// readyLimit is how long whileStopped waits for a process to be ready.
 	readyLimit = 3 * time.Minute
 )
 
-// Running returns those of names that the machine has and that nobody has stopped, and also those in evenStopped that it has.
-func Running(st status.Status, names, evenStopped []string) []string {
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool {
-		p, ok := processOf(st, name)
-		return !ok || p.State == stateStopped && !slices.Contains(evenStopped, name)
-	})
+// StoreUsers returns the processes that use the store's files, in the order in which they stop.
+func StoreUsers() []string { return []string{"control", "store"} }
+
+// WithoutStore calls f while the StoreUsers are stopped, and then starts those that ran. With startStore it starts the store in any case.
+func WithoutStore(ctx context.Context, m Machine, startStore bool, progress io.Writer, f func() error) error {
+	st, err := m.Status(ctx)
+	if err != nil {
+		return err
+	}
+	names, err := runningStoreUsers(st, startStore)
+	if err != nil {
+		return err
+	}
+	return whileStopped(ctx, m, names, progress, f)
 }
 
-// WhileStopped stops processes in their order, calls f, and starts them again in the reverse order. It starts them even if f fails or ctx
+func runningStoreUsers(st status.Status, startStore bool) ([]string, error) {
+	if _, ok := processOf(st, "store"); !ok {
+		return nil, errors.New("this machine has no store: it is an agent, or the cluster keeps its state in an external datastore")
+	}
+	return slices.DeleteFunc(StoreUsers(), func(name string) bool {
+		p, ok := processOf(st, name) // a witness has no control
+		staysStopped := p.State == stateStopped && !(startStore && name == "store")
+		return !ok || staysStopped
+	}), nil
+}
+
+// whileStopped stops processes in their order, calls f, and starts them again in the reverse order. It starts them even if f fails or ctx
 // ends. It does not call f unless all have stopped. It tells progress what it does.
-func WhileStopped(ctx context.Context, m Machine, names []string, progress io.Writer, f func() error) (err error) {
+func whileStopped(ctx context.Context, m Machine, names []string, progress io.Writer, f func() error) (err error) {
 	defer func() { err = errors.Join(err, startAgain(ctx, m, names, progress)) }()
 	for _, name := range names {
 		fmt.Fprintf(progress, "Stopping %s\n", name)

@@ -12,12 +12,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/store/member"
 	"github.com/cairn-os/cairn/pkg/store/peer"
 	"github.com/cairn-os/cairn/pkg/store/snapshot"
+	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
 // Files and directories in the store's directory, beside the member's own.
 const (
 	bookFile    = "addresses.json"
-	damagedDir  = "damaged"
+	damagedDir  = storeapi.DamagedDir
 	reserveFile = "reserve"
 	// startReserveFile is released only by a start on a full disk.
 	startReserveFile = "reserve-start"

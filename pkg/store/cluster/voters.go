@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
 // votersFile holds how many members vote, as far as this one knows. A member that may be the only voter begins a raft term when it
@@ -17,7 +18,7 @@ import (
 const votersFile = "voters"
 
 // memberDir returns the directory of the member's own files.
-func memberDir(dir string) string { return filepath.Join(dir, "member") }
+func memberDir(dir string) string { return filepath.Join(dir, storeapi.MemberDir) }
 
 // saveVoters notes the number of voters, if it changed. Call it before a change that leaves one voter, and after any other change. A
 // power cut in between then only makes a member begin a term without need.

@@ -15,6 +15,10 @@ const (
 	Socket = layout.StoreAdminSocket
 	// Dir is the data directory of a node's store.
 	Dir = layout.StoreDir
+	// MemberDir is the directory in Dir with the member's data.
+	MemberDir = "member"
+	// DamagedDir is the directory in Dir with data that were set aside.
+	DamagedDir = "damaged"
 	// UpgradeSnapshot is a file in Dir. If an older release starts and cannot read the data, a lone member restores this snapshot.
 	// Remove it when an upgrade is confirmed: later it would restore a state of long ago.
 	UpgradeSnapshot = "before-upgrade.db"

@@ -93,6 +93,20 @@ type Group struct {
 	Size      int64  `json:"size"` // in bytes
 }
 
+// VotersText says how many of the voters are online.
+func (s Status) VotersText() string {
+	voters, online := 0, 0
+	for _, m := range s.Members {
+		if m.Role == "voter" {
+			voters++
+			if m.Online {
+				online++
+			}
+		}
+	}
+	return fmt.Sprintf("%d of %d voters online", online, voters)
+}
+
 // Loss says that a rollback restored the snapshot from before the upgrade, because a newer release had written the data.
 type Loss struct {
 	Since time.Time `json:"since"` // when the snapshot was taken
