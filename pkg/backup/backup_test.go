@@ -278,3 +278,21 @@ func FuzzRead(f *testing.F) {
 		}
 	})
 }
+
+func TestVerify(t *testing.T) {
+	to, ids := newKey(t)
+	s := newServer(t)
+	whole := written(t, to, s)
+	for name, data := range map[string][]byte{"whole": whole, "cut off": whole[:len(whole)-1]} {
+		b, err := Open(bytes.NewReader(data), ids)
+		must(t, err)
+		dir := t.TempDir()
+		v, err := b.Verify(t.Context(), dir)
+		if verified := err == nil && v.Secrets == 1 && v.CAHash == s.Keys.CAHash(); verified != (name == "whole") {
+			t.Errorf("%s: Verify = %+v, %v", name, v, err)
+		}
+		if left, _ := os.ReadDir(dir); len(left) > 0 {
+			t.Errorf("%s: it leaves %v", name, left)
+		}
+	}
+}

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/childerror"
 )
 
 const (
@@ -31,26 +33,29 @@ type Child struct {
 	Log     *slog.Logger
 }
 
-// Run starts the child and waits for it. It ends the child if that hangs, or if ctx ends. The error holds the child's own message.
+// Run starts the child and waits for it. It ends the child if that hangs, or if ctx ends. It returns the child's own error, such as
+// ErrRunning.
 func (c Child) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	var stdout, stderr bytes.Buffer
+	var stdout bytes.Buffer
 	cmd := exec.CommandContext(ctx, c.Argv[0], c.Argv[1:]...)
-	cmd.Stdout, cmd.Stderr, cmd.Env = &stdout, &stderr, slices.DeleteFunc(os.Environ(), isCairndsOwn)
+	cmd.Stdout, cmd.Env = &stdout, slices.DeleteFunc(os.Environ(), isCairndsOwn)
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, stopGrace
-	if err := cmd.Start(); err != nil {
+	wait, err := childerror.Start(cmd)
+	if err != nil {
 		return err
 	}
 	// Pods come first. And when memory runs out, the child must not have the protection that it inherits from cairnd.
 	_ = unix.Setpriority(unix.PRIO_PROCESS, cmd.Process.Pid, 10)                               // it also works without
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", cmd.Process.Pid), []byte("500"), 0) // the same
 	ended := make(chan error, 1)
-	go func() { ended <- cmd.Wait() }()
-	if err := await(ended, c.Machine.progress, cancel); errors.Is(err, errStalled) {
-		return err
+	go func() { ended <- wait() }()
+	err = await(ended, c.Machine.progress, cancel)
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok { // it could not say why
+		return fmt.Errorf("its process ended: %w", exit)
 	} else if err != nil {
-		return childError(err, stderr.String())
+		return err
 	}
 	c.Log.Info(strings.TrimSpace(stdout.String()))
 	return nil
@@ -77,18 +82,6 @@ func await(ended <-chan error, progress func() string, stop func(error)) error {
 	case <-time.After(2 * stopGrace):
 	}
 	return errStalled
-}
-
-// childError returns the error that cairnctl has printed, or else how the process ended.
-func childError(exit error, stderr string) error {
-	_, message, found := strings.Cut("\n"+stderr, "\ncairnctl: ")
-	switch message = strings.TrimSpace(message); {
-	case !found:
-		return fmt.Errorf("its process ended: %w", exit)
-	case message == ErrRunning.Error():
-		return ErrRunning
-	}
-	return errors.New(message)
 }
 
 // isCairndsOwn reports whether init has set a variable for cairnd alone.

@@ -8,10 +8,12 @@ import (
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/linux/childerror"
 )
 
 // ErrRunning says that another process is sending a backup.
-var ErrRunning = errors.New("another backup is on its way; `cairnctl status` shows when it has arrived")
+var ErrRunning = childerror.New("BackupRunning", "another backup is on its way; `cairnctl status` shows when it has arrived")
 
 // Lock lets one process at a time send a backup. The kernel releases it when the process ends. Its file holds a counter, by which
 // cairnd tells a slow run from one that hangs.

@@ -3,6 +3,7 @@ package schedule
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/childerror"
 )
 
 const day = 24 * time.Hour
@@ -159,19 +161,31 @@ func TestAwait(t *testing.T) {
 	}
 }
 
+// TestMain makes the test's program the Child, if it is called so.
+func TestMain(m *testing.M) {
+	if len(os.Args) != 3 || os.Args[1] != "child" {
+		os.Exit(m.Run())
+	}
+	parent := childerror.FindParent()
+	switch os.Args[2] {
+	case "succeeds":
+		os.Exit(len(os.Getenv("GOMEMLIMIT")))
+	case "fails":
+		parent.Send(errors.New("full"))
+	case "finds another":
+		parent.Send(fmt.Errorf("lock: %w", ErrRunning))
+	}
+	os.Exit(2)
+}
+
 func TestChild(t *testing.T) {
-	t.Setenv("GOMEMLIMIT", "1B")
-	for script, want := range map[string]string{
-		`test -z "$GOMEMLIMIT"`:                                "",
-		`echo warning: a >&2; echo cairnctl: full >&2; exit 1`: "full",
-		`kill -KILL $$`:                                        "its process ended: signal: killed",
+	t.Setenv("GOMEMLIMIT", "1GiB")
+	for role, want := range map[string]string{
+		"succeeds": "<nil>", "fails": "full", "finds another": "lock: " + ErrRunning.Error(), "crashes": "its process ended: exit status 2",
 	} {
-		got := ""
-		if err := (Child{Argv: []string{"/bin/sh", "-c", script}, Machine: newServer(t), Log: slog.New(slog.DiscardHandler)}).Run(t.Context()); err != nil {
-			got = err.Error()
-		}
-		if got != want {
-			t.Errorf("%s: %q; want %q", script, got, want)
+		err := Child{Argv: []string{os.Args[0], "child", role}, Machine: newServer(t), Log: slog.New(slog.DiscardHandler)}.Run(t.Context())
+		if fmt.Sprint(err) != want || errors.Is(err, ErrRunning) != (role == "finds another") {
+			t.Errorf("a child that %s: %#v; want %q", role, err, want)
 		}
 	}
 }

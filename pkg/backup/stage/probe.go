@@ -4,6 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"net"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/layout"
@@ -12,15 +15,35 @@ import (
 // probeTimeout is how long a server on the same network may take for a TLS handshake.
 const probeTimeout = 4 * time.Second
 
-// Probe returns nil if an API server with a certificate of ca answers at host. It sends no request.
-func Probe(ctx context.Context, ca *x509.Certificate, host string) error {
+// Network is how a restore sees the other servers.
+type Network struct {
+	// IsOwn reports whether host is an address of this machine.
+	IsOwn func(host string) bool
+	// Probe returns nil if an API server with a certificate of ca answers at host.
+	Probe func(ctx context.Context, ca *x509.Certificate, host string) error
+}
+
+// OwnNetwork returns the Network of this machine.
+func OwnNetwork() Network {
+	return Network{IsOwn: isOwnAddress, Probe: func(ctx context.Context, ca *x509.Certificate, host string) error {
+		return probe(ctx, ca, layout.Address(host, layout.APIPort))
+	}}
+}
+
+func isOwnAddress(host string) bool {
+	own, _ := net.InterfaceAddrs() // an error leaves none
+	return slices.ContainsFunc(own, func(a net.Addr) bool { return strings.HasPrefix(a.String(), host+"/") })
+}
+
+// probe sends no request.
+func probe(ctx context.Context, ca *x509.Certificate, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	dialer := tls.Dialer{Config: &tls.Config{
 		InsecureSkipVerify: true, // VerifyConnection does it, without the clock: a blank board has no right time
 		VerifyConnection:   func(s tls.ConnectionState) error { return signedBy(ca, s.PeerCertificates) },
 	}}
-	conn, err := dialer.DialContext(ctx, "tcp", layout.Address(host, layout.APIPort))
+	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}

@@ -3,38 +3,27 @@
 package main
 
 import (
-	"archive/tar"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/backup"
-	"github.com/cairn-os/cairn/pkg/backup/volumetar"
-	"github.com/cairn-os/cairn/pkg/boot/partition"
-	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	clustervolumes "github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/backup/create"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
-	"github.com/cairn-os/cairn/pkg/linux/filetree"
-	"github.com/cairn-os/cairn/pkg/store/storeapi"
-	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
-
-// backupLock is held during a backup, so that one does not resume the containers that another has paused.
-const backupLock = layout.RunDir + "/backup-write.lock"
 
 const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
 accounts, manifests, static charts, this machine's configuration, and its volumes whose claims have the annotation
@@ -80,9 +69,12 @@ func backupCommand(n node) *cobra.Command {
 		if err != nil {
 			return r, err
 		}
-		r.NotOptedIn, r.ImageDirs = n.claimsNotOptedIn(), imageDirs(n.root)
+		m := n.backedUp(cmd.ErrOrStderr())
+		r.NotOptedIn, r.ImageDirs = m.NotOptedIn(), m.ImageDirs()
 		write := func(w io.Writer) (err error) {
-			r.Summary, err = n.writeBackup(ctx, w, to, cmd.ErrOrStderr())
+			meter := startMeter(cmd.ErrOrStderr(), "Written")
+			defer meter.stop()
+			r.Summary, err = m.Write(ctx, io.MultiWriter(w, meter), to)
 			return err
 		}
 		if r.File = file; file == standardStream {
@@ -99,6 +91,10 @@ func backupCommand(n node) *cobra.Command {
 	}, printBackup)
 }
 
+func (n node) backedUp(progress io.Writer) create.Machine {
+	return create.Machine{Root: n.root, Store: n.askStore, Progress: progress}
+}
+
 func printBackup(w io.Writer, r backupResult) error {
 	place := r.File
 	if place == standardStream {
@@ -112,7 +108,7 @@ func printBackup(w io.Writer, r backupResult) error {
 		fmt.Fprintf(w, "The files of the claim %s are not included.\n", claim)
 	}
 	if len(r.Volumes) == 0 || len(r.NotOptedIn) > 0 {
-		fmt.Fprintf(w, "A volume is backed up only if its claim has the annotation %s=true.\n", clustervolumes.BackupAnnotation)
+		fmt.Fprintf(w, "A volume is backed up only if its claim has the annotation %s=true.\n", volumes.BackupAnnotation)
 	}
 	for _, dir := range r.ImageDirs {
 		fmt.Fprintf(w, "The container images in %s are not included. Keep a copy of them for a restore.\n", dir)
@@ -134,198 +130,6 @@ func (n node) effectiveConfig() (*config.Config, error) {
 		return new(config.Config), nil
 	}
 	return cfg, explain(err)
-}
-
-// writeBackup streams a backup of this machine to w, and reports its progress.
-func (n node) writeBackup(ctx context.Context, w io.Writer, to backup.Keys, progress io.Writer) (backup.Summary, error) {
-	unlock, err := lockFile(filepath.Join(n.root, backupLock), "another backup is being written; try again when it has ended")
-	if err != nil {
-		return backup.Summary{}, err
-	}
-	defer unlock()
-	source, err := n.backupSource(ctx)
-	if err != nil {
-		return backup.Summary{}, err
-	}
-	source.Volumes = func(ctx context.Context, w *tar.Writer) error {
-		capture := volumetar.Capture{Volumes: source.Header.Volumes, SpoolDir: filepath.Join(n.root, layout.TempDir), Pause: volumetar.PauseContainers}
-		paused, err := capture.Write(ctx, w)
-		if err == nil {
-			fmt.Fprintf(progress, "The containers that use the volumes were paused for %v.\n", paused.Round(10*time.Millisecond))
-		}
-		return err
-	}
-	meter := startMeter(progress, "Written")
-	defer meter.stop()
-	return backup.Write(ctx, io.MultiWriter(w, meter), to, source)
-}
-
-// backupSource gathers what goes into a backup. On a server it has the store take a snapshot.
-func (n node) backupSource(ctx context.Context) (s backup.Source, err error) {
-	m, err := membership.Load(filepath.Join(n.root, membership.Path))
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return s, errors.New("this machine belongs to no cluster yet, so there is nothing to back up; see `cairnctl status`")
-	case err != nil:
-		return s, err
-	case m.Role == membership.Witness:
-		return s, errors.New("a witness has neither the cluster's keys nor volumes; make the backup on a server")
-	}
-	running, err := release.Load(filepath.Join(n.root, release.Path))
-	if err != nil {
-		return s, err
-	}
-	s.Header = backup.Header{
-		Time: time.Now().UTC().Truncate(time.Second), Node: m.Node, Release: running.Version, Kubernetes: running.Kubernetes,
-		Cluster: m.Role == membership.Server,
-	}
-	if s.Config, err = os.ReadFile(filepath.Join(n.root, sources.Effective)); err != nil {
-		return s, err
-	}
-	if err := n.addVolumes(&s.Header); err != nil {
-		return s, err
-	}
-	if !s.Header.Cluster {
-		return s, checkAgentBackup(s.Header)
-	}
-	s.Dir = filepath.Join(n.root, layout.StateDir)
-	if s.Membership, err = m.Encode(); err != nil {
-		return s, err
-	}
-	if s.Keys, err = backup.LoadClusterKeys(s.Dir); err != nil {
-		return s, err
-	}
-	if kind := m.Settings.Datastore; kind != "" && kind != membership.OwnStore {
-		s.Header.Warnings = append(s.Header.Warnings, fmt.Sprintf("the cluster's objects are in an external datastore (%v), which needs its own backup", kind))
-		return s, nil
-	}
-	err = n.addSnapshot(ctx, &s)
-	return s, err
-}
-
-// checkAgentBackup refuses a backup that would have nothing to restore.
-func checkAgentBackup(h backup.Header) error {
-	switch {
-	case len(h.Volumes) > 0:
-		return nil
-	case h.Incomplete:
-		return errors.New(strings.Join(h.Warnings, "; "))
-	}
-	return fmt.Errorf("this machine is an agent, and none of its volumes has a claim with the annotation %s=true; back up the cluster on a server",
-		clustervolumes.BackupAnnotation)
-}
-
-// addVolumes adds this machine's volumes whose claims opted in. The warnings name those that opted in and are left out: a server's
-// also name those on other machines.
-func (n node) addVolumes(h *backup.Header) error {
-	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
-	list, err := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath))
-	if errors.Is(err, fs.ErrNotExist) {
-		dirs, _ := filepath.Glob(filepath.Join(n.root, clustervolumes.Dir, "*_*_*")) // the pattern is right
-		if h.Incomplete = len(dirs) > 0; h.Incomplete {
-			warn("no volume is in this backup, because the node has not listed its claims yet")
-		}
-		return nil
-	}
-	for _, v := range list.Volumes {
-		if !v.Backup {
-			continue
-		}
-		one := backup.Volume{Name: v.Name, Namespace: v.Namespace, Claim: v.Claim, Path: v.Path}
-		_, missing := os.Stat(filepath.Join(n.root, v.Path))
-		isOwn := isOwnVolume(n.root, list.Node, v)
-		if isOwn && v.Node != list.Node {
-			warn("the claim %s is bound to %s; this backup has the files that are on %s", one, v.Node, h.Node)
-		}
-		switch problem := cmp.Or(one.Check(), missing); {
-		case isOwn && problem == nil:
-			one.UsedBytes = filetree.Usage(filepath.Join(n.root, v.Path))
-			h.Volumes = append(h.Volumes, one)
-		case isOwn:
-			h.Incomplete = true
-			warn("the claim %s is not in this backup: %v", one, problem)
-		case h.Cluster:
-			warn("the claim %s is on %s, so its files are only in that machine's backups", one, v.Node)
-		}
-	}
-	return err
-}
-
-// isOwnVolume reports whether a volume is on the machine with that root and node name. For some minutes after a new hostname, a volume
-// on the machine's own disk is still bound to the old name.
-func isOwnVolume(root, nodeName string, v clustervolumes.Volume) bool {
-	_, err := os.Stat(filepath.Join(root, v.Path))
-	onDataDisk := err == nil && filepath.Dir(v.Path) == clustervolumes.Dir
-	return v.Node == nodeName || onDataDisk
-}
-
-// claimsNotOptedIn returns backupResult.NotOptedIn.
-func (n node) claimsNotOptedIn() (claims []string) {
-	list, _ := clustervolumes.Load(filepath.Join(n.root, clustervolumes.ListPath)) // addVolumes reports the error
-	for _, v := range list.Volumes {
-		if !v.Backup && isOwnVolume(n.root, list.Node, v) {
-			claims = append(claims, v.ClaimName())
-		}
-	}
-	return claims
-}
-
-// imageDirs returns backupResult.ImageDirs for the machine below root.
-func imageDirs(root string) (paths []string) {
-	for _, dir := range []string{filepath.Join(root, partition.DataImages), filepath.Join(sources.SeedRoot(root), partition.SeedImages)} {
-		if files, _ := os.ReadDir(dir); len(files) > 0 { // most machines have neither directory
-			paths = append(paths, dir)
-		}
-	}
-	return paths
-}
-
-// addSnapshot has the store take a snapshot, which s reads when it is written.
-func (n node) addSnapshot(ctx context.Context, s *backup.Source) error {
-	return n.askStore(ctx, func(ctx context.Context, c *storeapi.Client) error {
-		st, err := c.Status(ctx)
-		if err != nil {
-			return err
-		}
-		taken, err := c.Take(ctx)
-		if err != nil {
-			return fmt.Errorf("take a snapshot of the store: %w", err)
-		}
-		s.Header.StoreBytes = taken.Size
-		for _, m := range st.Members {
-			s.Header.Members = append(s.Header.Members, backup.Member{Name: m.Name, Witness: m.Witness, Hosts: hostsOf(m.Addresses)})
-		}
-		s.Store = func(ctx context.Context, w io.Writer) error {
-			return n.askStore(ctx, func(ctx context.Context, c *storeapi.Client) error { return c.Download(ctx, taken, w) })
-		}
-		return nil
-	})
-}
-
-func hostsOf(addresses []string) (hosts []string) {
-	for _, address := range addresses {
-		if host, _, err := net.SplitHostPort(address); err == nil {
-			hosts = append(hosts, host)
-		}
-	}
-	return hosts
-}
-
-// lockFile takes a lock that ends with the process. If somebody has it, the error's text is busy.
-func lockFile(path, busy string) (unlock func(), err error) {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
-	if err != nil {
-		return nil, explain(err)
-	}
-	unlock = func() { _ = f.Close() } // nothing was written
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
-		unlock()
-		if errors.Is(err, unix.EWOULDBLOCK) {
-			return nil, errors.New(busy)
-		}
-		return nil, fmt.Errorf("lock %s: %w", path, err)
-	}
-	return unlock, nil
 }
 
 // keyFlags say who can decrypt a new backup.

@@ -27,13 +27,6 @@ snapshot, and decrypts every Secret in it. It changes nothing, and also runs on 
 
 FILE may be - for standard input.`
 
-// verifiedBackup is a backup that can be restored.
-type verifiedBackup struct {
-	backup.Header
-	backup.Contents
-	CAHash string `json:"ca_hash,omitempty"` // of the server CA, as in join tokens
-}
-
 func backupVerifyCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "verify FILE", Short: "Prove that a backup can be restored, and describe it", Long: verifyBackupLong,
@@ -41,31 +34,21 @@ func backupVerifyCommand() *cobra.Command {
 		Args:    usage(cobra.ExactArgs(1)),
 	}
 	keyFile := keyFileFlag(cmd)
-	return show(cmd, func(ctx context.Context, args []string) (v verifiedBackup, err error) {
+	return show(cmd, func(ctx context.Context, args []string) (v backup.Verified, err error) {
 		b, err := openBackup(cmd, args[0], *keyFile)
 		if err != nil {
 			return v, err
 		}
 		defer b.close()
-		dir, err := os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), layout.TempDir), layout.ScratchPattern)
-		if err != nil {
-			return v, err
-		}
-		defer os.RemoveAll(dir)
 		b.showProgress(cmd.ErrOrStderr())
-		contents, err := b.Unpack(ctx, dir, nil)
-		if err != nil {
+		if v, err = b.Verify(ctx, cmp.Or(os.Getenv("TMPDIR"), layout.TempDir)); err != nil {
 			return v, fmt.Errorf("%s: %w", args[0], err)
-		}
-		v = verifiedBackup{Header: b.Header, Contents: contents}
-		if b.Header.Cluster {
-			v.CAHash = b.Keys.CAHash()
 		}
 		return v, nil
 	}, printVerified)
 }
 
-func printVerified(w io.Writer, v verifiedBackup) error {
+func printVerified(w io.Writer, v backup.Verified) error {
 	if v.Incomplete {
 		fmt.Fprint(w, "This backup can be restored, but IT LACKS VOLUMES that opted in.\n\n")
 	} else {

@@ -24,14 +24,6 @@ const fetchLong = `Copy a backup from the target of cairn.backup to a file, and 
 Without NAME it takes the newest backup with this machine's name. A machine that began to send backups less than a week ago may
 be the replacement of a dead one, so it prefers the backups of its predecessor.`
 
-// fetcher describes the machine that fetches a backup. On a workstation it is empty.
-type fetcher struct {
-	node string
-	dir  string // for the file
-	// replacement is the machine's installation if that is new.
-	replacement string
-}
-
 // targetFlag adds --config to cmd. The function that it returns reads those files, or else the machine's configuration.
 func targetFlag(cmd *cobra.Command, root string) func() (*config.Config, target.Target, error) {
 	files := cmd.Flags().StringArray("config", nil, "config `file` with cairn.backup; may be repeated (default: this machine's configuration)")
@@ -92,7 +84,7 @@ func listBackupsCommand(root string) *cobra.Command {
 	})
 }
 
-func fetchBackupCommand(root string, describe func() fetcher) *cobra.Command {
+func fetchBackupCommand(root string, describe func() target.Fetcher) *cobra.Command {
 	type fetched struct {
 		Name string `json:"name"`
 		Path string `json:"path"`
@@ -112,28 +104,21 @@ func fetchBackupCommand(root string, describe func() fetcher) *cobra.Command {
 		here := describe()
 		if len(args) > 0 {
 			f.Name = args[0]
-		} else if f.Name, err = here.choose(ctx, c, t, cmd.ErrOrStderr()); err != nil {
+		} else if f.Name, err = chooseBackup(ctx, here, c, t, cmd.ErrOrStderr()); err != nil {
 			return f, err
 		}
-		f.Path = cmp.Or(*path, filepath.Join(here.dir, filepath.Base(f.Name)))
+		f.Path = cmp.Or(*path, filepath.Join(here.Dir, filepath.Base(f.Name)))
 		return f, target.Fetch(ctx, t, f.Name, f.Path)
 	}, func(w io.Writer, f fetched) error { return printLines(w, []string{f.Path}) })
 }
 
-// choose returns the name of the backup to fetch, and tells notes which others it has passed over.
-func (f fetcher) choose(ctx context.Context, c *config.Config, t target.Target, notes io.Writer) (string, error) {
+// chooseBackup returns the name of the backup to fetch, and tells notes which others it has passed over.
+func chooseBackup(ctx context.Context, f target.Fetcher, c *config.Config, t target.Target, notes io.Writer) (string, error) {
 	all, err := t.List(ctx)
 	if err != nil {
 		return "", err
 	}
-	node := c.Hostname
-	if node == "" || c.Cairn.Cluster.UniqueName { // each installation has made up a name of its own
-		node = f.node
-		if f.replacement != "" {
-			node = ""
-		}
-	}
-	chosen, others, err := target.Choose(all, node, f.replacement)
+	chosen, others, err := f.Choose(all, c)
 	if err != nil {
 		return "", err
 	}

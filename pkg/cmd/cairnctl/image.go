@@ -125,13 +125,8 @@ func checkSeedBackup(file, key []byte) error {
 	if err != nil {
 		return err
 	}
-	if !b.Header.Cluster {
-		return errAgentBackupInSeed
-	}
-	return nil
+	return b.Header.CheckForSeed()
 }
-
-var errAgentBackupInSeed = errors.New("this is an agent's backup; let the machine join without it, then use `cairnctl restore`")
 
 func backupTooLarge(backup string, cause error) error {
 	return fmt.Errorf("%s does not fit into the image: %w; start the machine without it, copy it there, and run `cairnctl restore`", backup, cause)

@@ -7,11 +7,13 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/cairn-os/cairn/pkg/linux/childerror"
 )
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
-	code := run(withCaller(ctx), os.Stdout, os.Stderr, os.Args[1:], ownPaths())
+	code := run(withParent(withCaller(ctx), childerror.FindParent()), os.Stdout, os.Stderr, os.Args[1:], ownPaths())
 	stop()
 	os.Exit(code)
 }

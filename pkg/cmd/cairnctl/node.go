@@ -68,7 +68,7 @@ func (n node) status(ctx context.Context) (status.Status, error) {
 	defer cancel()
 	st, err = initctl.Client{Path: n.init}.Status(asking)
 	for i, p := range st.Processes {
-		if hangs && p.Name == "cairnd" && p.State == stateReady {
+		if hangs && p.Name == "cairnd" && p.State == "ready" {
 			st.Processes[i].State, st.Processes[i].SinceS = status.Silent, 0 // init has not noticed it yet
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/cluster/remote"
+	"github.com/cairn-os/cairn/pkg/linux/childerror"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -70,7 +71,18 @@ func run(ctx context.Context, stdout, stderr io.Writer, args []string, p paths) 
 	cmd.SetArgs(args)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	return report(stderr, cmd.ExecuteContext(ctx))
+	err := cmd.ExecuteContext(ctx)
+	if parent, _ := ctx.Value(parentKey{}).(*childerror.Parent); err != nil && parent.Send(err) {
+		stderr = io.Discard
+	}
+	return report(stderr, err)
+}
+
+type parentKey struct{}
+
+// withParent makes run send its error to the program that has started cairnctl, if that has asked for it.
+func withParent(ctx context.Context, parent *childerror.Parent) context.Context {
+	return context.WithValue(ctx, parentKey{}, parent)
 }
 
 // report prints the error of a command, and returns its exit code.

@@ -47,14 +47,8 @@ func (n node) askStore(ctx context.Context, f func(context.Context, *storeapi.Cl
 	return fmt.Errorf("the store does not answer: see 'cairnctl status' and 'cairnctl logs store' (%w)", err)
 }
 
-func (n node) storeStatus(ctx context.Context) (s storeapi.Status, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	err = n.askStore(ctx, func(ctx context.Context, c *storeapi.Client) (err error) {
-		s, err = c.Status(ctx)
-		return err
-	})
-	return s, err
+func (n node) storeStatus(ctx context.Context) (storeapi.Status, error) {
+	return storeapi.Ask(n.askStore).Status(ctx)
 }
 
 // storeTimeout is long enough for a store that looks for its quorum in vain, and short enough for a person who waits.

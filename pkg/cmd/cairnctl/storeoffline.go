@@ -6,38 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
-	"os/exec"
-	"path/filepath"
-	"slices"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/atrest"
-	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/store/offline"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
-
-const (
-	stateStopped = "stopped" // supervise.Stopped
-	stateReady   = "ready"   // supervise.Ready
-	lookInterval = 200 * time.Millisecond
-	// stopLimit is longer than init lets a process take to stop.
-	stopLimit = time.Minute
-	// readyLimit is how long a command waits for a process to be ready.
-	readyLimit = 3 * time.Minute
-	// toolGrace is how long cairn-store may clean up after an interrupt.
-	toolGrace = time.Minute
-)
-
-// storeUsers are the processes that use the store's files, in the order in which they stop.
-var storeUsers = []string{"control", "store"}
 
 func storeVerifyCommand(n node) *cobra.Command {
 	return &cobra.Command{
@@ -46,7 +22,9 @@ func storeVerifyCommand(n node) *cobra.Command {
 		Long:    "Read a whole snapshot, of Cairn or of an etcd, compare it with the hash at its end, and describe it.",
 		Example: "  cairnctl store verify /tmp/state.db",
 		Args:    usage(cobra.ExactArgs(1)),
-		RunE:    func(cmd *cobra.Command, args []string) error { return n.storeTool(cmd, "verify", "--", args[0]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return onNode(n.storeTool(cmd).Verify(cmd.Context(), args[0]))
+		},
 	}
 }
 
@@ -82,55 +60,16 @@ func storeRestoreCommand(n node, name string) *cobra.Command {
 			"import":  "  cairnctl store import /tmp/etcd-snapshot.db",
 		}[name],
 		Args: usage(cobra.ExactArgs(1)),
-		RunE: func(cmd *cobra.Command, args []string) error { return n.restoreStore(cmd, args[0], name, yes) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			m := n.offline(cmd, yes, name)
+			if name == "import" {
+				return onNode(m.Import(cmd.Context(), args[0]))
+			}
+			return onNode(m.Restore(cmd.Context(), args[0]))
+		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
 	return cmd
-}
-
-func (n node) restoreStore(cmd *cobra.Command, file, word string, yes bool) error {
-	path, err := filepath.Abs(file)
-	if err != nil {
-		return err
-	}
-	// Before anything stops, in case the file is damaged or of another cluster.
-	verify := []string{"verify", "--encryption", atrest.Path}
-	if word == "restore" {
-		verify = append(verify, "--own")
-	}
-	if err := n.storeTool(cmd, append(verify, "--", path)...); err != nil {
-		return err
-	}
-	s, err := n.storeStatus(cmd.Context())
-	if errors.Is(err, errUnreachable) {
-		return err
-	}
-	if online := othersOnline(s); len(online) > 0 {
-		return fmt.Errorf("%w: the store runs on %s too, and would continue there without this server: stop it there first (cairnctl stop store)",
-			errNotConfirmed, strings.Join(online, ", "))
-	}
-	fmt.Fprintf(cmd.OutOrStdout(), "\nKubernetes' state becomes that of this snapshot.")
-	if s.Revision != 0 {
-		fmt.Fprintf(cmd.OutOrStdout(), " The store is at revision %d now.", s.Revision)
-	}
-	fmt.Fprintln(cmd.OutOrStdout(), " All later changes are lost.")
-	if err := confirm(cmd, yes, word); err != nil {
-		return err
-	}
-	return n.offline(cmd, nil, func() error {
-		return n.storeTool(cmd, "restore", "--dir", n.paths.storeDir, "--from", path, "--yes")
-	})
-}
-
-// othersOnline returns the names of the other members that are online.
-func othersOnline(s storeapi.Status) []string {
-	var names []string
-	for _, m := range s.Members {
-		if m.Online && m.ID != s.ID {
-			names = append(names, m.Name)
-		}
-	}
-	return names
 }
 
 const recoverLong = `Rebuild the store when quorum is lost for good. This server becomes the only member of a new store with
@@ -146,7 +85,7 @@ The command stops the API server and the store, and starts them again. The forme
 /var/lib/cairn/store/damaged.`
 
 func storeRecoverCommand(n node) *cobra.Command {
-	var dry, yes bool
+	var r offline.Recovery
 	cmd := &cobra.Command{
 		Use:     "recover",
 		Short:   "Rebuild the store from this server when quorum is lost for good",
@@ -154,30 +93,11 @@ func storeRecoverCommand(n node) *cobra.Command {
 		Example: "  cairnctl store recover --dry-run\n  cairnctl store recover",
 		Args:    usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := n.storeStatus(cmd.Context())
-			switch {
-			case errors.Is(err, errUnreachable):
-				return err
-			case err == nil && s.Quorum:
-				return fmt.Errorf("%w: the store has a quorum (%s), there is nothing to recover; remove a lost member with 'cairnctl store remove'",
-					errNotConfirmed, votersText(s))
-			}
-			if online := othersOnline(s); len(online) > 0 && !dry {
-				return fmt.Errorf("%w: the store runs on %s too: find out with 'cairnctl store recover --dry-run' which server has seen most, then "+
-					"stop the store on all others (cairnctl stop store)", errNotConfirmed, strings.Join(online, ", "))
-			}
-			args := []string{"recover", "--dir", n.paths.storeDir}
-			if dry {
-				args = append(args, "--dry-run")
-			}
-			if yes {
-				args = append(args, "--yes")
-			}
-			return n.offline(cmd, nil, func() error { return n.storeTool(cmd, args...) })
+			return onNode(n.offline(cmd, r.Confirmed, "recover").Recover(cmd.Context(), r))
 		},
 	}
-	cmd.Flags().BoolVar(&dry, "dry-run", false, "describe what it would do, and change nothing")
-	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
+	cmd.Flags().BoolVar(&r.DryRun, "dry-run", false, "describe what it would do, and change nothing")
+	cmd.Flags().BoolVar(&r.Confirmed, "yes", false, "don't ask")
 	return cmd
 }
 
@@ -193,137 +113,39 @@ func storeRejoinCommand(n node) *cobra.Command {
 		Use: "rejoin", Short: "Set this member's data aside, and copy the store from the others", Long: rejoinLong,
 		Example: "  cairnctl store rejoin", Args: usage(cobra.NoArgs),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := n.storeStatus(cmd.Context())
-			switch {
-			case errors.Is(err, errUnreachable):
-				return err
-			case s.Quorum && isOnlyVoter(s):
-				return fmt.Errorf("%w: this server is the store's only voter, so there is nobody to join; run the command on the others", errNotConfirmed)
-			}
-			fmt.Fprintln(cmd.OutOrStdout(), "This member's copy of the store is set aside, and replaced by that of the other servers.")
-			if err := confirm(cmd, yes, "rejoin"); err != nil {
-				return err
-			}
-			return n.offline(cmd, []string{"store"}, func() error { return setMemberAside(n.paths.storeDir) })
+			return n.offline(cmd, yes, "rejoin").Rejoin(cmd.Context())
 		},
 	}
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
 	return cmd
 }
 
-func isOnlyVoter(s storeapi.Status) bool {
-	return !slices.ContainsFunc(s.Members, func(m storeapi.Member) bool { return m.ID != s.ID && m.Role == "voter" })
-}
-
-// setMemberAside moves the member's directory away. A store without one joins the members that it knows.
-func setMemberAside(dir string) error {
-	aside := filepath.Join(dir, "damaged")
-	if err := os.MkdirAll(aside, 0o700); err != nil {
-		return err
-	}
-	err := os.Rename(filepath.Join(dir, "member"), filepath.Join(aside, "member-"+time.Now().UTC().Format("20060102T150405Z")))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return atomicfile.SyncDir(dir)
-}
-
-// storeTool runs cairn-store, which knows the store's files. It passes an interrupt on and waits for the program's end.
-func (n node) storeTool(cmd *cobra.Command, args ...string) error {
-	c := exec.CommandContext(cmd.Context(), n.paths.storeProgram, args...)
-	c.Stdin, c.Stdout, c.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
-	c.Cancel = func() error { return c.Process.Signal(os.Interrupt) }
-	c.WaitDelay = toolGrace
-	err := c.Run()
-	if errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("%w: %s is on a node only", errUnreachable, n.paths.storeProgram)
-	}
-	if err != nil {
-		return fmt.Errorf("cairn-store %s: %w", args[0], err)
-	}
-	return nil
-}
-
-// offline stops the processes that use the store, calls f and starts them again, even if f fails or the operator interrupts
-// it. Of the processes that were stopped before, it starts only those in alsoStart.
-func (n node) offline(cmd *cobra.Command, alsoStart []string, f func() error) (err error) {
-	ctx, out := cmd.Context(), cmd.OutOrStdout()
-	st, err := n.status(ctx)
-	if err != nil {
-		return err
-	}
-	var running []string
-	for _, name := range storeUsers {
-		p, ok := processOf(st, name)
-		if !ok && name == "store" {
-			return errors.New("this machine has no store: it is an agent, or the cluster keeps its state in an external datastore")
-		}
-		if ok && (p.State != stateStopped || slices.Contains(alsoStart, name)) { // a witness has no control
-			running = append(running, name)
-		}
-	}
-	defer func() { err = errors.Join(err, n.startAgain(ctx, out, running)) }()
-	for _, name := range running {
-		fmt.Fprintf(out, "Stopping %s\n", name)
-		if err := n.do(ctx, initctl.Request{Verb: initctl.VerbStop, Process: name}); err != nil {
-			return err
-		}
-		if err := n.await(ctx, name, stateStopped, stopLimit); err != nil {
-			return err
-		}
-	}
-	return f()
-}
-
-// startAgain starts processes in the reverse order and waits until they are ready. An interrupt only ends the waiting.
-func (n node) startAgain(ctx context.Context, out io.Writer, names []string) error {
-	var problems []error
-	started := slices.Clone(names)
-	slices.Reverse(started)
-	for _, name := range started {
-		err := n.do(context.WithoutCancel(ctx), initctl.Request{Verb: initctl.VerbStart, Process: name})
-		if err != nil {
-			problems = append(problems, fmt.Errorf("start %s: %w; try 'cairnctl start %[1]s'", name, err))
-		}
-	}
-	for _, name := range started {
-		fmt.Fprintf(out, "Starting %s\n", name)
-		if err := n.await(ctx, name, stateReady, readyLimit); err != nil {
-			problems = append(problems, fmt.Errorf("%w; it is still starting, see 'cairnctl logs %s'", err, name))
-			break // the others wait for it
-		}
-	}
-	return errors.Join(problems...)
-}
-
-// await waits until a process is in a state.
-func (n node) await(ctx context.Context, name, state string, limit time.Duration) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
-	ticker := time.NewTicker(lookInterval)
-	defer ticker.Stop()
-	last := "not known"
-	for {
-		st, err := n.status(ctx)
-		if p, ok := processOf(st, name); err == nil && ok {
-			if p.State == state {
-				return nil
+// offline returns this machine's member of the store. Its operator confirms with yes, or by typing word.
+func (n node) offline(cmd *cobra.Command, yes bool, word string) offline.Member {
+	return offline.Member{
+		Dir: n.storeDir, Encryption: atrest.Path, Tool: n.storeTool(cmd), Out: cmd.OutOrStdout(),
+		Confirm: func() error { return confirm(cmd, yes, word) },
+		Status: func(ctx context.Context) (storeapi.Status, error) {
+			s, err := n.storeStatus(ctx)
+			if errors.Is(err, errUnreachable) {
+				return s, err
 			}
-			last = strings.Join(nonEmpty(p.State, p.LastExit, p.Message), ", ")
-		}
-		select {
-		case <-ctx.Done():
-			return fmt.Errorf("%s is not %s: it is %s", name, state, last)
-		case <-ticker.C:
-		}
+			return s, nil
+		},
+		WhileStopped: func(ctx context.Context, startStore bool, f func() error) error {
+			return initctl.WithoutStore(ctx, viaDaemon{n}, startStore, cmd.OutOrStdout(), f)
+		},
 	}
 }
 
-func processOf(st status.Status, name string) (status.Process, bool) {
-	for _, p := range st.Processes {
-		if p.Name == name {
-			return p, true
-		}
+func (n node) storeTool(cmd *cobra.Command) offline.Tool {
+	return offline.Tool{Program: n.storeProgram, In: cmd.InOrStdin(), Out: cmd.OutOrStdout(), Err: cmd.ErrOrStderr()}
+}
+
+// onNode takes a missing cairn-store for a sign of a workstation.
+func onNode(err error) error {
+	if errors.Is(err, offline.ErrNoTool) {
+		return fmt.Errorf("%w: %w", errUnreachable, err)
 	}
-	return status.Process{}, false
+	return err
 }
