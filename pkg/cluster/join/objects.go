@@ -66,7 +66,10 @@ func createSettings(ctx context.Context, client kubernetes.Interface, s membersh
 		ObjectMeta: metav1.ObjectMeta{Name: SettingsName, Namespace: Namespace},
 		Data:       map[string]string{settingsKey: string(data)},
 	}
-	_, err = client.CoreV1().ConfigMaps(Namespace).Create(ctx, m, metav1.CreateOptions{})
+	configMaps := client.CoreV1().ConfigMaps(Namespace)
+	if _, err = configMaps.Get(ctx, m.Name, metav1.GetOptions{}); apierrors.IsNotFound(err) { // a full store refuses to create what exists
+		_, err = configMaps.Create(ctx, m, metav1.CreateOptions{})
+	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("write the cluster's settings: %w", err)
 	}
@@ -76,7 +79,10 @@ func createSettings(ctx context.Context, client kubernetes.Interface, s membersh
 // ensureNamespace makes the namespace. The apiserver makes it too, but some time after it began to serve.
 func ensureNamespace(ctx context.Context, client kubernetes.Interface) error {
 	ns := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: Namespace}}
-	_, err := client.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
+	_, err := client.CoreV1().Namespaces().Get(ctx, ns.Name, metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		_, err = client.CoreV1().Namespaces().Create(ctx, ns, metav1.CreateOptions{})
+	}
 	if err != nil && !apierrors.IsAlreadyExists(err) {
 		return fmt.Errorf("create namespace %s: %w", Namespace, err)
 	}
