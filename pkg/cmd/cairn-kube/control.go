@@ -68,7 +68,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	if c.VirtualIP != "" {
 		o.SANs = append(o.SANs, c.VirtualIP)
 	}
-	o.Status = d.status
+	o.Status, o.Problems = d.status, d.problems
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})
 	return o, nil
 }

@@ -4,17 +4,17 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 	_ "time/tzdata" // CronJobs name time zones, also by old names, which Debian's tzdata lacks
 
 	"k8s.io/apimachinery/pkg/util/errors"
+	apiadmission "k8s.io/apiserver/pkg/admission"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	aggregatorserver "k8s.io/kube-aggregator/pkg/apiserver"
 	apiserver "k8s.io/kubernetes/cmd/kube-apiserver/app"
 	controlplane "k8s.io/kubernetes/pkg/controlplane/apiserver"
-	rbacrest "k8s.io/kubernetes/pkg/registry/rbac/rest"
-	schedulingrest "k8s.io/kubernetes/pkg/registry/scheduling/rest"
 
 	"github.com/cairn-os/cairn/pkg/kube/control/openapi"
 	"github.com/cairn-os/cairn/pkg/kube/control/storeconn"
@@ -24,6 +24,8 @@ import (
 // runAPIServer is upstream's Run with a handler in front of everything else: a request reaches it before authentication and before
 // the limits of time and number.
 func (p *plane) runAPIServer(ctx context.Context) error {
+	admission := p.components.apiserver.Admission.GenericAdmission
+	admission.Decorators = slices.Insert(admission.Decorators, 0, apiadmission.Decorator(&p.guard))
 	options, err := p.components.apiserver.Complete(ctx)
 	if err != nil {
 		return fmt.Errorf("complete options: %w", err)
@@ -40,6 +42,7 @@ func (p *plane) runAPIServer(ctx context.Context) error {
 	}
 	spareFlash(config)
 	core := &config.KubeAPIs.ControlPlane
+	p.guard.Watch(core.VersionedInformers)
 	if p.components.ownStore != "" {
 		conn, err := storeconn.Open(p.components.ownStore)
 		if err != nil {
@@ -86,9 +89,6 @@ func (p *plane) createServer(ctx context.Context, config *apiserver.Config) (*ag
 	if err != nil {
 		return nil, fmt.Errorf("complete configuration: %w", err)
 	}
-	// The servers skip these hooks while they are created. addDefaultsHooks then adds them under the same names.
-	skipped := config.KubeAPIs.ControlPlane.Generic.DisabledPostStartHooks
-	skipped.Insert(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
 	server, err := apiserver.CreateServerChain(completed)
 	if err != nil {
 		return nil, fmt.Errorf("create: %w", err)
@@ -97,11 +97,7 @@ func (p *plane) createServer(ctx context.Context, config *apiserver.Config) (*ag
 	for _, delegate := range delegates(server.GenericAPIServer) {
 		openapi.InstallEmpty(delegate.Handler.NonGoRestfulMux)
 	}
-	skipped.Delete(rbacrest.PostStartHookName, schedulingrest.PostStartHookName)
-	if err := addDefaultsHooks(server.GenericAPIServer, p.log, p.warnings); err != nil {
-		return nil, err
-	}
-	return server, nil
+	return server, p.relaxHooks(server.GenericAPIServer)
 }
 
 // spareFlash slows down two leases that upstream renews every 10 s. They were two of the five things that an idle server writes.

@@ -2,17 +2,17 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
-	"strings"
+	"log/slog"
+	"slices"
+	"sync"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/cairn-os/cairn/pkg/cluster/join"
@@ -20,31 +20,15 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/control/relay"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
+	"github.com/cairn-os/cairn/pkg/upgrade/migrate"
 )
 
-// poll is how often the server checks the state of its apiserver while that starts.
-const poll = 100 * time.Millisecond
+// The bootstrap repeats what failed after a pause, which doubles from the first to the last.
+const bootstrapFirstPause, bootstrapLastPause = time.Second, 30 * time.Second
 
 // joiningGroup is the group of a machine that asks for its first certificates. pkg/cluster/join assigns it.
 const joiningGroup = "cairn:joining"
-
-// awaitServer waits until the apiserver says that it is ready.
-func awaitServer(ctx context.Context, client kubernetes.Interface) error {
-	return retry.Poll(ctx, poll, func(ctx context.Context) bool {
-		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		defer cancel()
-		_, err := client.Discovery().RESTClient().Get().AbsPath("/readyz").DoRaw(ctx)
-		return err == nil
-	})
-}
-
-// awaitDefaults waits for the object that the controllers create and all pods need.
-func awaitDefaults(ctx context.Context, client kubernetes.Interface) error {
-	return retry.Poll(ctx, poll, func(ctx context.Context) bool {
-		_, err := client.CoreV1().ServiceAccounts(metav1.NamespaceDefault).Get(ctx, "default", metav1.GetOptions{})
-		return err == nil
-	})
-}
 
 // bindings returns the rights that Cairn's parts need and Kubernetes does not give them by default.
 func bindings() []rbacv1.ClusterRoleBinding {
@@ -67,80 +51,121 @@ func bindings() []rbacv1.ClusterRoleBinding {
 	}
 }
 
-// bootstrap repeats createObjects for as long as the apiserver is too busy. A new start would be no quicker: the node runs by then.
-func (p *plane) bootstrap(ctx context.Context) error {
-	warn := p.warnings.about("bootstrap")
-	defer warn("")
-	for {
-		err := p.createObjects(ctx)
-		if !transient(err) {
-			return err
+// step writes one thing that Cairn's own parts need, unless that is as it should be.
+type step struct {
+	object string
+	write  func(context.Context) error
+}
+
+// bootstrap writes the objects that Cairn's own parts need. Every server does it at every start. What is refused does not keep the
+// control plane from starting: the controllers may be what ends the refusal.
+type bootstrap struct {
+	convert func(context.Context) error // the migrations; nothing is written before them
+	steps   []step                      // those that are left
+	admit   func()                      // lets machines join; called after the last step
+	trial   Trial
+	board   *problem.Board
+	log     *slog.Logger
+
+	converted chan struct{} // closed once this release can read the cluster's objects
+	tried     chan struct{} // closed once each step is done or was refused
+}
+
+func (p *plane) newBootstrap() *bootstrap {
+	return &bootstrap{
+		convert: p.migration.Convert, steps: steps(p.client, p.options, p.log), admit: p.admitMachines,
+		trial: p.options.Trial, board: p.options.Problems, log: p.log, converted: make(chan struct{}), tried: make(chan struct{}),
+	}
+}
+
+// run repeats the steps until all are done, and then waits for the end of ctx. It returns an error if the objects are of a later release,
+// or if a release on trial cannot write its objects.
+func (b *bootstrap) run(ctx context.Context) error {
+	tried := sync.OnceFunc(func() { close(b.tried) })
+	for pause := bootstrapFirstPause; ; pause = min(2*pause, bootstrapLastPause) {
+		problems, errs := b.attempt(ctx)
+		if ctx.Err() != nil {
+			return nil
 		}
-		p.log.Warn("the apiserver is busy; trying again", "error", err)
-		warn("the API server is busy: " + err.Error())
-		if err := retry.Pause(ctx, time.Second); err != nil {
-			return err
+		b.board.Set("bootstrap", problems...)
+		err := errors.Join(errs...)
+		if err == nil {
+			b.admit()
+			tried()
+			<-ctx.Done()
+			return nil
+		}
+		if refused := slices.ContainsFunc(errs, func(err error) bool { return !transient(err) }); refused {
+			if errors.Is(err, migrate.ErrLater) || b.trial.fails(ctx) {
+				return err
+			}
+			tried()
+		}
+		b.log.Warn("the cluster's objects are not written; trying again", "error", err, "pause", pause)
+		if retry.Pause(ctx, pause) != nil {
+			return nil
 		}
 	}
 }
 
-// transient reports whether a request failed only because the apiserver had no time for it, or its store was changing leaders.
-func transient(err error) bool {
-	if err == nil {
-		return false
-	}
-	switch apierrors.ReasonForError(err) {
-	case metav1.StatusReasonTimeout, metav1.StatusReasonServerTimeout, metav1.StatusReasonTooManyRequests, metav1.StatusReasonServiceUnavailable:
-		return true
-	case metav1.StatusReasonForbidden: // an admission plugin is not ready, although /readyz has passed
-		return strings.Contains(err.Error(), "not yet ready to handle request")
-	case metav1.StatusReasonUnknown, metav1.StatusReasonInternalError: // the apiserver passes on the store's error as text
-		if strings.Contains(err.Error(), "code = "+codes.Unavailable.String()) {
-			return true
+// attempt tries once what is left to do.
+func (b *bootstrap) attempt(ctx context.Context) (problems []problem.Problem, errs []error) {
+	if b.convert != nil {
+		if err := b.convert(ctx); err != nil {
+			return []problem.Problem{migrationFailure(err)}, []error{err}
 		}
+		b.convert = nil
+		close(b.converted)
 	}
-	return utilnet.IsTimeout(err)
+	b.steps = slices.DeleteFunc(b.steps, func(s step) bool {
+		if slices.ContainsFunc(errs, transient) { // the next step would only wait as long
+			return false
+		}
+		err := s.write(ctx)
+		if err != nil {
+			problems = append(problems, failure(problem.SetupIncomplete, s.object, "not written, so this server admits no machines", err))
+			errs = append(errs, fmt.Errorf("%s: %w", s.object, err))
+		}
+		return err == nil
+	})
+	return problems, errs
 }
 
-// createObjects creates the objects that Cairn's own parts need. Every server does it at every start. The first server of the cluster also
-// makes the tokens and settings.
-func (p *plane) createObjects(ctx context.Context) error {
-	o, client := p.options, p.client
+func migrationFailure(err error) problem.Problem {
+	const object = "the cluster's objects"
+	if errors.Is(err, migrate.ErrLater) {
+		return problem.MigrationFailed.New(object, "%v", migrate.ErrLater).WithRemedy("Run that release or a newer one: `cairnctl upgrade`.")
+	}
+	return failure(problem.MigrationFailed, object, "not converted, so this server admits no machines and runs none of Cairn's own controllers", err)
+}
+
+// steps returns what a server writes. The first server of the cluster also makes the tokens and settings.
+func steps(client kubernetes.Interface, o Options, log *slog.Logger) []step {
+	var all []step
+	add := func(object string, write func(context.Context) error) { all = append(all, step{object, write}) }
 	// The apiserver makes it too, but a moment later. The lease is in it, and a failed attempt to take that would delay the start by 2 s.
-	system := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: leaseNamespace}}
-	if _, err := client.CoreV1().Namespaces().Create(ctx, system, metav1.CreateOptions{}); err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("create namespace %s: %w", leaseNamespace, err)
-	}
-	if err := p.migration.Convert(ctx); err != nil {
-		return err
-	}
+	add("Namespace "+leaseNamespace, func(ctx context.Context) error {
+		return ensure(ctx, client.CoreV1().Namespaces(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: leaseNamespace}}, nil)
+	})
 	for _, role := range relay.Roles() {
-		_, err := client.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
-		if err != nil && !apierrors.IsAlreadyExists(err) {
-			return fmt.Errorf("create cluster role %s: %w", role.Name, err)
-		}
+		add("ClusterRole "+role.Name, func(ctx context.Context) error { return ensure(ctx, client.RbacV1().ClusterRoles(), &role, nil) })
 	}
 	for _, b := range bindings() {
-		_, err := client.RbacV1().ClusterRoleBindings().Create(ctx, &b, metav1.CreateOptions{})
-		if err != nil && !apierrors.IsAlreadyExists(err) {
-			return fmt.Errorf("create cluster role binding %s: %w", b.Name, err)
-		}
+		add("ClusterRoleBinding "+b.Name, func(ctx context.Context) error { return ensure(ctx, client.RbacV1().ClusterRoleBindings(), &b, nil) })
 	}
 	for _, policy := range []*admissionv1.ValidatingAdmissionPolicy{nodePolicy(), podPolicy(), hostPortPolicy(), recordPolicy()} {
-		if err := ensurePolicy(ctx, client, policy); err != nil {
-			return err
-		}
+		add("ValidatingAdmissionPolicy "+policy.Name, func(ctx context.Context) error { return ensurePolicy(ctx, client, policy) })
 	}
 	if o.Founding != nil {
-		err := join.Found(ctx, client, join.FoundOptions{
-			Token: o.Founding.Token, AgentToken: o.Founding.AgentToken, Identity: o.Identity, Settings: o.Settings, Node: o.Node,
-			Keys: o.tokenKeys(), FormerIdentities: o.FormerIdentities, Log: p.log,
+		add("the cluster's tokens and settings", func(ctx context.Context) error {
+			return join.Found(ctx, client, join.FoundOptions{
+				Token: o.Founding.Token, AgentToken: o.Founding.AgentToken, Identity: o.Identity, Settings: o.Settings, Node: o.Node,
+				Keys: o.tokenKeys(), FormerIdentities: o.FormerIdentities, Log: log,
+			})
 		})
-		if err != nil {
-			return fmt.Errorf("found the cluster: %w", err)
-		}
 	}
-	return recordSelf(ctx, client, o)
+	add("Secret "+join.Namespace+"/"+join.NodePrefix+o.Node, func(ctx context.Context) error { return recordSelf(ctx, client, o) })
+	return all
 }
 
 // recordSelf writes the record of this server: the name of its node and its addresses. Both may have changed since the last start.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -17,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // ownAdmin is the configuration of this process's own administrator, which refers to the certificate: clients reread it
@@ -44,7 +46,11 @@ type certificateFiles struct {
 // write Secrets that the others cannot read.
 func (c *certificateFiles) create() error {
 	if err := c.ensure(); err != nil {
-		return err
+		// With the certificates that it has, the server starts on a full disk, and lets its owner delete what fills it.
+		if _, missing := os.Stat(c.options.pair(pki.APIServer)); !diskFull(err) || missing != nil {
+			return err
+		}
+		c.log.Error("certificates not renewed", "error", err)
 	}
 	file := c.options.encryption()
 	if !c.options.Joined {
@@ -69,7 +75,12 @@ func (c *certificateFiles) ensure() error {
 	if len(written) > 0 {
 		c.log.Info("certificates written", "files", written)
 	}
-	return errors.Join(err, c.follow(len(written) > 0))
+	if err = errors.Join(err, c.follow(len(written) > 0)); err != nil {
+		c.options.Problems.Set("certificates", failure(problem.CertificatesNotRenewed, "certificates of this server", "not renewed", err))
+		return err
+	}
+	c.options.Problems.Set("certificates")
+	return nil
 }
 
 // change has f change the files, and then updates the client configurations.

@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -40,7 +40,7 @@ const (
 type clocks struct {
 	node   string
 	client kubernetes.Interface
-	say    func(string) // writes the status line
+	board  *problem.Board
 	log    *slog.Logger
 	now    func() time.Time
 	wrong  chan string // gets the report when most servers agree that this one is wrong: another one must lead
@@ -51,7 +51,7 @@ type clocks struct {
 }
 
 func newClocks(o Options, client kubernetes.Interface, log *slog.Logger) *clocks {
-	return &clocks{node: o.Node, client: client, say: o.say, log: log, now: time.Now, wrong: make(chan string, 1)}
+	return &clocks{node: o.Node, client: client, board: o.Problems, log: log, now: time.Now, wrong: make(chan string, 1)}
 }
 
 // run compares until ctx ends.
@@ -132,7 +132,7 @@ func (c *clocks) judge(ctx context.Context, d difference) {
 		if c.differed = 0; !c.reported.IsZero() {
 			c.reported = time.Time{}
 			c.log.Info("the clocks of the servers agree again")
-			c.say("")
+			c.board.Set("clocks")
 			select {
 			case <-c.wrong: // nobody took it: this server does not lead
 			default:
@@ -144,9 +144,10 @@ func (c *clocks) judge(ctx context.Context, d difference) {
 		return
 	}
 	c.reported = time.Now()
-	text := d.String()
+	wrong := d.problem()
+	text := wrong.String()
 	c.log.Error("wrong clock", "error", text)
-	c.say(text)
+	c.board.Set("clocks", wrong)
 	ctx, cancel := context.WithTimeout(ctx, clockLimit)
 	defer cancel()
 	err := nodeevent.Create(ctx, c.client, nodeevent.Event{Node: c.node, At: c.now(), Warning: true, Reason: "WrongClock", Message: text})
@@ -161,11 +162,10 @@ func (c *clocks) judge(ctx context.Context, d difference) {
 	}
 }
 
-func (d difference) String() string {
+func (d difference) problem() problem.Problem {
 	direction := "ahead of"
 	if d.off > 0 {
 		direction = "behind"
 	}
-	return fmt.Sprintf("the clock of this server is %v %s that of %s: set the one that is wrong, or give the machines a time server",
-		d.off.Abs(), direction, strings.Join(d.by, ", "))
+	return problem.ServerClockWrong.New("", "the clock of this server is %v %s that of %s", d.off.Abs(), direction, strings.Join(d.by, ", "))
 }

@@ -21,6 +21,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/cairn-os/cairn/hack/apiservertest"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 func TestCompareClocks(t *testing.T) {
@@ -105,10 +106,8 @@ func TestWrongClock(t *testing.T) {
 					return willing(ctx, started)
 				})
 				renewLeases(client, append([]clock{{}}, tt.others...))
-				var said atomic.Value
-				said.Store("")
 				o := DefaultOptions("server-0")
-				o.Status = func(text string) { said.Store(text) }
+				o.Problems = &problem.Board{}
 				c := newClocks(o, client, slog.New(slog.DiscardHandler))
 				l.wrongClock = c.wrong
 				ctx, cancel := context.WithCancel(t.Context())
@@ -148,10 +147,10 @@ func TestWrongClock(t *testing.T) {
 					t.Errorf("lease free: %t, %d terms; want it to go on leading in term %d", free(), terms.Load(), want)
 				}
 				events, err := client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{})
-				text, _ := said.Load().(string)
-				if err != nil || strings.Contains(text, "the clock of this server is") != tt.reported ||
-					tt.reported && (len(events.Items) != 1 || events.Items[0].Message != text) || !tt.reported && len(events.Items) != 0 {
-					t.Errorf("status %q, events %v, %v; want both to tell of the clock: %t", text, events.Items, err, tt.reported)
+				found := o.Problems.List()
+				if err != nil || found.Has(problem.ServerClockWrong) != tt.reported || len(events.Items) != len(found) ||
+					tt.reported && events.Items[0].Message != found[0].String() {
+					t.Errorf("problems %v, events %v, %v; want both to tell of the clock: %t", found, events.Items, err, tt.reported)
 				}
 			})
 		})
@@ -182,26 +181,32 @@ func TestClocksThatJump(t *testing.T) {
 					begin, client := time.Now(), fake.NewClientset()
 					renewLeases(client, tt.clocks)
 					time.Sleep(phase)
-					var said []string
-					var first time.Duration
 					o := DefaultOptions("server-0")
-					o.Status = func(text string) {
-						if said = append(said, text); len(said) == 1 {
-							first = time.Since(begin)
-						}
-					}
+					o.Problems = &problem.Board{}
 					c := newClocks(o, client, slog.New(slog.DiscardHandler))
 					c.now = func() time.Time { return tt.clocks[0].at(begin, time.Now()) }
 					ctx, cancel := context.WithTimeout(t.Context(), 30*time.Minute)
 					defer cancel()
-					if err := c.run(ctx); err != nil {
-						t.Error(err)
+					go func() {
+						if err := c.run(ctx); err != nil {
+							t.Error(err)
+						}
+					}()
+					var first time.Duration
+					changes, wrong := 0, false
+					for ; ctx.Err() == nil; time.Sleep(time.Second) {
+						if o.Problems.List().Has(problem.ServerClockWrong) == wrong {
+							continue
+						}
+						if changes, wrong = changes+1, !wrong; changes == 1 {
+							first = time.Since(begin)
+						}
 					}
 					if (first != 0) != (tt.by != 0) || first > tt.by {
 						t.Errorf("reported after %v; want it by %v (0: never)", first, tt.by)
 					}
-					if over := len(said) == 0 || said[len(said)-1] == "" && len(c.wrong) == 0; over != tt.ends || len(said) > 2 {
-						t.Errorf("status %q; want its end: %t", said, tt.ends)
+					if over := !wrong && len(c.wrong) == 0; over != tt.ends || changes > 2 {
+						t.Errorf("the problem lasts: %t, after %d changes; want its end: %t", wrong, changes, tt.ends)
 					}
 				})
 			})

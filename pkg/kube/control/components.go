@@ -2,10 +2,15 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/spf13/pflag"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apiserver/pkg/util/feature"
 	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/cache"
 	cliflag "k8s.io/component-base/cli/flag"
 	"k8s.io/component-base/configz"
 	apiserveroptions "k8s.io/kubernetes/cmd/kube-apiserver/app/options"
@@ -13,7 +18,11 @@ import (
 	manageroptions "k8s.io/kubernetes/cmd/kube-controller-manager/app/options"
 	scheduler "k8s.io/kubernetes/cmd/kube-scheduler/app"
 	scheduleroptions "k8s.io/kubernetes/cmd/kube-scheduler/app/options"
+	"k8s.io/kubernetes/pkg/features"
 )
+
+// errOptions says that the arguments of a component are wrong. It would fail in the same way again.
+var errOptions = errors.New("options")
 
 // components has the parsed options of all components. They share a registry of feature gates, which can be set only once. So all are
 // parsed before one of them runs.
@@ -74,13 +83,21 @@ func parse(name string, sets cliflag.NamedFlagSets, args []string) (*pflag.FlagS
 	return fs, nil
 }
 
-// runControllerManager may be called again after it returned. Upstream registers its configuration and never removes it, so
-// runControllerManager removes that of an earlier run.
+// runControllerManager may be called again after it returned. Upstream never removes the configuration that it registers, nor the
+// name of its informers after a failed start. So runControllerManager removes those of an earlier run.
 func (s *components) runControllerManager(ctx context.Context) error {
 	configz.Delete(manager.ConfigzName)
+	cache.ResetInformerNamesForTesting() // no other informers of this process have a name
 	c, err := s.manager.Config(ctx, manager.KnownControllers(), manager.ControllersDisabledByDefault(), manager.ControllerAliases())
 	if err != nil {
-		return fmt.Errorf("options: %w", err)
+		return fmt.Errorf("%w: %w", errOptions, err)
+	}
+	// Upstream returns an error if it cannot create the account of a controller. For this one, it ends the process.
+	if feature.DefaultFeatureGate.Enabled(features.PodCertificateRequest) {
+		account := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "podcertificaterequestcleaner"}}
+		if err := ensure(ctx, c.Client.CoreV1().ServiceAccounts(metav1.NamespaceSystem), account, nil); err != nil && ctx.Err() == nil {
+			return fmt.Errorf("service account %s: %w", account.Name, err)
+		}
 	}
 	return manager.Run(ctx, c.Complete())
 }
@@ -93,7 +110,7 @@ func (s *components) runScheduler(ctx context.Context, synced func()) error {
 	configz.Delete(schedulerConfigz)
 	c, sched, err := scheduler.Setup(ctx, s.scheduler)
 	if err != nil {
-		return fmt.Errorf("options: %w", err)
+		return fmt.Errorf("%w: %w", errOptions, err)
 	}
 	go func() {
 		if sched.WaitForHandlersSync(ctx) == nil {

@@ -42,9 +42,6 @@ func writeConfigs(o Options) error {
 	}
 	if o.Audit {
 		files[auditPolicyFile] = auditPolicy
-		if err := os.MkdirAll(o.AuditDir, 0o750); err != nil {
-			return fmt.Errorf("create %s: %w", o.AuditDir, err)
-		}
 	}
 	if o.Tunnels {
 		files["egress.yaml"] = string(tunnel.EgressConfig(o.egressSocket()))

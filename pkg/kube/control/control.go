@@ -8,16 +8,20 @@
 // The apiserver can run only once in a process. If it ends by itself, Run returns, and the supervisor starts the process anew. Pods,
 // the kubelet and the store do not notice that.
 //
+// Nothing that lies in the cluster keeps it from starting. Package lockout deals with webhooks, policies and quotas. A write that fails
+// all the same is a problem on the board and is tried again, while everything else runs.
+//
 // Each file has one part:
 //
 //	arguments, audit, configs, extra   what the components of Kubernetes are told
 //	apiserver, components, controllers how they run
+//	bootstrap, readiness, failure      what a start writes and waits for, and what it reports
 //	defaults, openapi                  where the apiserver starts sooner, and keeps less
 //	leadership, clocks                 which server's controllers work
 //	certificates, expiry, rotation     keys, certificates, and new CAs; accounts has those of service accounts
 //	front, frontnode, nodebook         who may use the apiserver's port; sessions ends the requests of those who may no more
 //	etcd, dataversion, joining         where the data are, and which Kubernetes may use them
-//	operator, cluster, access, tokens  what the operator asks; warnings is what the status shows unasked
+//	operator, cluster, access, tokens  what the operator asks
 package control
 
 import (
@@ -28,6 +32,7 @@ import (
 	"net/http"
 	"runtime"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"k8s.io/client-go/dynamic"
@@ -41,6 +46,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
+	"github.com/cairn-os/cairn/pkg/kube/control/lockout"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/relay"
 	"github.com/cairn-os/cairn/pkg/upgrade/migrate/objects"
@@ -56,7 +62,7 @@ const (
 
 // Run runs the control plane until ctx ends. Then it stops the apiserver's clients, and after them the apiserver. It calls ready
 // once the apiserver is ready. On the server that leads, it first waits until the controllers work and have made the objects that
-// pods need. Run returns an error if a part ends by itself.
+// pods need, or until it is clear that they cannot. Run returns an error if a part ends by itself.
 func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) (err error) {
 	begin := time.Now()
 	p, err := newPlane(ctx, log, o)
@@ -75,20 +81,20 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) (
 		return err
 	}
 	log.Info("apiserver is ready", "after", time.Since(begin).Round(time.Millisecond))
-	// Tunnels need the records, and bootstrap may need a tunnel to a webhook.
 	p.server = append(p.server, start(ctx, component{"node records", p.nodes.run}, p.ends))
 	p.server = append(p.server, start(ctx, component{"revocations", p.front.revoked.Run}, p.ends))
-	if err := p.await(ctx, p.bootstrap); err != nil || ctx.Err() != nil {
+	p.server = append(p.server, start(ctx, component{"bootstrap", p.bootstrap.run}, p.ends))
+	if err := p.await(ctx, func(ctx context.Context) error { return awaitClosed(ctx, p.bootstrap.tried) }); err != nil || ctx.Err() != nil {
 		return err
 	}
-	// From here on, machines may join and this server may lead.
+	// From here on, this server may lead.
 	defer func() {
 		if !errors.Is(err, errControllersStuck) {
 			p.stopClients()
 		}
 	}()
 	p.startClients(ctx)
-	if err := p.await(ctx, p.leadership.awaitSettled); err != nil || ctx.Err() != nil {
+	if err := p.await(ctx, p.awaitControllers); err != nil || ctx.Err() != nil {
 		return err
 	}
 	log.Info("control plane is ready", "after", time.Since(begin).Round(time.Millisecond), "controllers", p.leadership.leader())
@@ -110,7 +116,9 @@ type plane struct {
 	data       *dataVersion
 	components *components
 	front      *front
-	warnings   *warnings
+	guard      lockout.Guard
+	bootstrap  *bootstrap
+	isNew      atomic.Bool          // no API server of this cluster was ready before this one
 	client     kubernetes.Interface // of the own apiserver, with an administrator's rights
 	config     *rest.Config
 	// operatorClient is for what a person asks by cairnctl. The audit log has its reads.
@@ -143,6 +151,9 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	if err := files.create(); err != nil {
 		return nil, err
 	}
+	if o.auditInMemory, err = prepareAudit(o); err != nil {
+		return nil, err
+	}
 	if err := writeConfigs(o); err != nil {
 		return nil, err
 	}
@@ -164,7 +175,6 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 		log.Info("on trial: the apiserver behaves as the version before it, so that this one can read all data", "emulated", emulated)
 	}
 	p := &plane{options: o, log: log, files: files, data: data, front: newFront(o, log), ends: make(chan ended, 16), grace: startingGrace}
-	p.warnings = newWarnings(o.say)
 	if p.components, err = newComponents(o); err != nil {
 		return nil, err
 	}
@@ -188,7 +198,11 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	if o.Founding != nil {
 		p.migration.ConfigTokens = []string{o.Founding.Token, o.Founding.AgentToken}
 	}
-	work := &controllers{p.components, o.Controllers, p.rotationLeader, p.client, log}
+	p.bootstrap = p.newBootstrap()
+	work := &controllers{
+		components: p.components, own: o.Controllers, rotation: p.rotationLeader, converted: p.bootstrap.converted, isNew: p.isNew.Load,
+		client: p.client, trial: o.Trial, board: o.Problems, log: log,
+	}
 	work.own = append(slices.Clip(work.own), Controller{Name: "kubelet CA", Run: o.publishKubeletCA})
 	work.own = append(work.own, Controller{Name: "migration", Run: func(ctx context.Context, _ kubernetes.Interface) error { return p.migration.Run(ctx) }})
 	if o.checksPolicies() {
@@ -198,7 +212,6 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 		return nil, err
 	}
 	p.clocks = newClocks(o, p.client, log)
-	p.clocks.say = p.warnings.about("clocks")
 	p.leadership.wrongClock = p.clocks.wrong
 	p.nodes = newNodeBook(p.client, slices.Concat(o.Settings.PodCIDRs, o.Settings.ServiceCIDRs))
 	p.front.nodes, p.nodes.gone = p.nodes, p.nodeGone
@@ -256,7 +269,7 @@ func (p *plane) startServer(ctx context.Context) {
 }
 
 func (p *plane) serverReady(ctx context.Context) error {
-	if err := awaitServer(ctx, p.client); err != nil {
+	if err := awaitServer(ctx, p.client, p.options.Problems); err != nil {
 		return err
 	}
 	p.grace = serverGrace
@@ -264,17 +277,27 @@ func (p *plane) serverReady(ctx context.Context) error {
 	return nil
 }
 
-// startClients starts the parts that use the apiserver.
-func (p *plane) startClients(ctx context.Context) {
-	o := p.options
+// admitMachines lets machines join.
+func (p *plane) admitMachines() {
 	newcomers := http.NewServeMux()
 	newcomers.Handle("/", p.joinServer().Handler())
 	newcomers.Handle("POST "+enroll.Path, p.machines)
 	p.front.open(newcomers)
+}
+
+// startClients starts the parts that use the apiserver.
+func (p *plane) startClients(ctx context.Context) {
+	o := p.options
 	all := []component{
 		{"controllers", p.leadership.run},
 		{"clocks", p.clocks.run},
-		{"CA rotation", p.rotationServer().Run},
+		{"admission", func(ctx context.Context) error { p.guard.Report(ctx, o.Problems); return nil }},
+		{"CA rotation", func(ctx context.Context) error {
+			if awaitClosed(ctx, p.bootstrap.converted) != nil {
+				return nil
+			}
+			return p.rotationServer().Run(ctx)
+		}},
 		{"trial", func(ctx context.Context) error { return p.data.followTrial(ctx, o.emulated != "") }},
 	}
 	if o.AdminSocket != "" {
@@ -308,6 +331,16 @@ func (p *plane) await(ctx context.Context, step func(context.Context) error) err
 	done := make(chan error, 1)
 	go func() { done <- step(ctx) }()
 	return await(ctx, done, p.ends)
+}
+
+// awaitClosed waits until c is closed. It returns ctx's error if ctx ends first.
+func awaitClosed(ctx context.Context, c <-chan struct{}) error {
+	select {
+	case <-c:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // component is one of the parts that Run runs. Its run returns when its context ends, or earlier with an error.

@@ -47,6 +47,13 @@ func (t Trial) on(ctx context.Context) (bool, error) {
 	return on, nil
 }
 
+// fails reports whether the release is known to be on trial. A fault then ends the process, so that the machine rolls back. At other
+// times the control plane runs on, reports the fault, and tries again.
+func (t Trial) fails(ctx context.Context) bool {
+	on, _ := t.on(ctx)
+	return on
+}
+
 // errData is returned if the running Kubernetes must not use the data.
 var errData = errors.New("the cluster's data are of another Kubernetes")
 

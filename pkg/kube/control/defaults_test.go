@@ -1,48 +1,43 @@
 package control
 
 import (
-	"errors"
+	"context"
 	"log/slog"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	genericapiserver "k8s.io/apiserver/pkg/server"
-	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-func TestOnlyTheFirstStartWaitsForDefaults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		client := fake.NewClientset()
-		var calls atomic.Int32
-		said := make(chan string, 10)
-		hook := onlyFirstWaits(client, slog.New(slog.DiscardHandler), func(text string) { said <- text }, func(genericapiserver.PostStartHookContext) error {
-			time.Sleep(time.Second)
-			if calls.Add(1) <= 2 {
-				return errors.New("no quorum")
+// TestAHookThatFails fails for an hour. Only the first start of a cluster waits for it, and none ends.
+func TestAHookThatFails(t *testing.T) {
+	for _, isNew := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			board, over, attempts := &problem.Board{}, time.Now().Add(time.Hour), make(chan context.Context, 100)
+			hook := onlyFirstWaits(func(context.Context) bool { return isNew }, persistent(func(c genericapiserver.PostStartHookContext) error {
+				if attempts <- c; time.Now().Before(over) {
+					return errNoSpace
+				}
+				return nil
+			}, "roles", slog.New(slog.DiscardHandler), board))
+			ended := make(chan error, 1)
+			go func() { ended <- hook(genericapiserver.PostStartHookContext{Context: t.Context()}) }()
+			time.Sleep(time.Hour - time.Second)
+			if waits := len(ended) == 0; waits != isNew || !board.List().Has(problem.SetupIncomplete) {
+				t.Errorf("new cluster: %t; the start waits: %t, problems %v", isNew, waits, board.List())
 			}
-			return nil
+			time.Sleep(2 * time.Minute)
+			if err := <-ended; err != nil || len(board.List()) > 0 {
+				t.Errorf("afterwards: %v, problems %v; want none", err, board.List())
+			}
+			for len(attempts) > 0 {
+				if attempt, last := <-attempts, len(attempts) == 0; (attempt.Err() == nil) != last {
+					t.Errorf("context of an attempt: %v; want only that of the successful one to last", attempt.Err())
+				}
+			}
 		})
-		start := genericapiserver.PostStartHookContext{Context: t.Context()}
-		if err := hook(start); err == nil {
-			t.Error("first start: no error; want that of the hook")
-		}
-		for _, b := range bindings() {
-			if _, err := client.RbacV1().ClusterRoleBindings().Create(t.Context(), &b, metav1.CreateOptions{}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if err := hook(start); err != nil || calls.Load() != 1 {
-			t.Errorf("second start: error %v after %d calls; want that it does not wait", err, calls.Load())
-		}
-		time.Sleep(time.Hour)
-		if calls.Load() != 3 {
-			t.Errorf("the hook ran %d times; want 3: until it succeeds", calls.Load())
-		}
-		if first, last := <-said, <-said; first != "default objects not checked: no quorum" || last != "" {
-			t.Errorf("status %q, then %q; want the error, then none", first, last)
-		}
-	})
+	}
 }

@@ -21,6 +21,7 @@ import (
 	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // The lease kube-system/cairn-controllers says which server's controllers work. Its holder is the name of the server's node and a random
@@ -85,6 +86,9 @@ type leadership struct {
 
 	settled chan struct{} // closed once another server leads, or once the own controllers work
 	once    sync.Once
+	refused chan struct{} // closed once a write of the lease was refused
+	refuse  func()
+	board   *problem.Board
 	elector atomic.Pointer[leaderelection.LeaderElector]
 	lock    *lock // of this term; run's alone
 	// wrongClock gets a report when this server's clock is wrong. Others would refuse the certificates that it signs, so it hands
@@ -104,9 +108,11 @@ func newLeadership(o Options, config *rest.Config, log *slog.Logger, controllers
 	if err != nil {
 		return nil, err
 	}
+	refused := make(chan struct{})
 	return &leadership{
 		node: o.Node, client: client, log: log, times: times, controllers: controllers,
 		identity: o.Node + "_" + rand.String(8), settled: make(chan struct{}),
+		refused: refused, refuse: sync.OnceFunc(func() { close(refused) }), board: o.Problems,
 	}, nil
 }
 
@@ -251,21 +257,26 @@ func (l *leadership) end(ctx context.Context, done <-chan error, lost <-chan str
 func (l *leadership) observe(identity string) {
 	if identity != "" && identity != l.identity {
 		l.log.Info("the controllers of another server are at work", "node", nodeOfHolder(identity))
+		l.board.Set(leaseName)
 		l.settle()
+	}
+}
+
+// report gets the result of each write of the lease.
+func (l *leadership) report(err error) {
+	switch {
+	case err == nil:
+		l.board.Set(leaseName)
+	case !transient(err) && !apierrors.IsNotFound(err) && !errors.Is(err, context.Canceled):
+		l.board.Set(leaseName, failure(problem.ControllersNotRunning, "Lease "+leaseNamespace+"/"+leaseName, "not written, and the controllers need it", err))
+		l.refuse()
 	}
 }
 
 func (l *leadership) settle() { l.once.Do(func() { close(l.settled) }) }
 
 // awaitSettled waits until another server leads, or until this server leads and its controllers work.
-func (l *leadership) awaitSettled(ctx context.Context) error {
-	select {
-	case <-l.settled:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
+func (l *leadership) awaitSettled(ctx context.Context) error { return awaitClosed(ctx, l.settled) }
 
 // keptAtMost is how long a server that was alone keeps a lease that it cannot renew. Another server may have come back, and this one
 // may not be able to see it.
@@ -277,6 +288,7 @@ type lock struct {
 	*resourcelock.LeaseLock
 	node    string
 	alone   func(context.Context) (bool, error)
+	report  func(error)
 	times   leaseTimes
 	kept    bool                              // without a renewal
 	single  bool                              // the server was alone when the cluster last said something about that
@@ -292,7 +304,7 @@ func (l *leadership) newLock() *lock {
 			Client:     l.client.CoordinationV1(),
 			LockConfig: resourcelock.ResourceLockConfig{Identity: l.identity},
 		},
-		node: l.node, times: l.times, alone: l.alone, log: l.log,
+		node: l.node, times: l.times, alone: l.alone, report: l.report, log: l.log,
 	}
 }
 
@@ -377,6 +389,7 @@ func (l *lock) left(now time.Time) time.Duration {
 }
 
 func (l *lock) wrote(at time.Time, r resourcelock.LeaderElectionRecord, err error) error {
+	l.report(err)
 	if err == nil {
 		l.written, l.record, l.kept = at, r, false
 	}

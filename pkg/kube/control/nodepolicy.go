@@ -7,7 +7,6 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiequality "k8s.io/apimachinery/pkg/api/equality"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
@@ -115,35 +114,25 @@ func bindingOf(policy string) *admissionv1.ValidatingAdmissionPolicyBinding {
 
 // ensurePolicy makes a policy and its binding what they are to be.
 func ensurePolicy(ctx context.Context, client kubernetes.Interface, want *admissionv1.ValidatingAdmissionPolicy) error {
-	policies := client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
-	_, err := policies.Create(ctx, want, metav1.CreateOptions{})
-	if apierrors.IsAlreadyExists(err) {
-		var have *admissionv1.ValidatingAdmissionPolicy
-		have, err = policies.Get(ctx, want.Name, metav1.GetOptions{})
-		if err == nil && !apiequality.Semantic.DeepEqual(have.Spec, want.Spec) {
-			have.Spec = want.Spec
-			_, err = policies.Update(ctx, have, metav1.UpdateOptions{})
-		}
-	}
+	api, binding := client.AdmissionregistrationV1(), bindingOf(want.Name)
+	err := ensure(ctx, api.ValidatingAdmissionPolicies(), want, func(have *admissionv1.ValidatingAdmissionPolicy) bool {
+		return replace(&have.Spec, want.Spec)
+	})
 	if err != nil {
-		return fmt.Errorf("write admission policy %s: %w", want.Name, err)
+		return fmt.Errorf("write the policy: %w", err)
 	}
-	return ensureBinding(ctx, client, bindingOf(want.Name))
-}
-
-func ensureBinding(ctx context.Context, client kubernetes.Interface, want *admissionv1.ValidatingAdmissionPolicyBinding) error {
-	bindings := client.AdmissionregistrationV1().ValidatingAdmissionPolicyBindings()
-	_, err := bindings.Create(ctx, want, metav1.CreateOptions{})
-	if apierrors.IsAlreadyExists(err) {
-		var have *admissionv1.ValidatingAdmissionPolicyBinding
-		have, err = bindings.Get(ctx, want.Name, metav1.GetOptions{})
-		if err == nil && !apiequality.Semantic.DeepEqual(have.Spec, want.Spec) {
-			have.Spec = want.Spec
-			_, err = bindings.Update(ctx, have, metav1.UpdateOptions{})
-		}
-	}
+	err = ensure(ctx, api.ValidatingAdmissionPolicyBindings(), binding, func(have *admissionv1.ValidatingAdmissionPolicyBinding) bool {
+		return replace(&have.Spec, binding.Spec)
+	})
 	if err != nil {
-		return fmt.Errorf("write binding of admission policy %s: %w", want.Name, err)
+		return fmt.Errorf("write its binding: %w", err)
 	}
 	return nil
+}
+
+// replace sets have to want, and reports whether they differed.
+func replace[T any](have *T, want T) bool {
+	differs := !apiequality.Semantic.DeepEqual(*have, want)
+	*have = want
+	return differs
 }

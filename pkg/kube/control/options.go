@@ -24,6 +24,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/problem"
 	storeadmin "github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -60,16 +61,18 @@ type Options struct {
 	Kubernetes string // the version that runs: v1.36.4
 	Trial      Trial  // zero: this release is not on trial
 
-	Founding    *Founding    // nil on a server that joined
-	Tunnels     bool         // the apiserver reaches nodes and pods through connections that the nodes open
-	Controllers []Controller // Cairn's own, beside those of Kubernetes
-	Extension   Extension    // may be nil
-	Status      func(string) // reports what the control plane waits for; may be nil
+	Founding    *Founding      // nil on a server that joined
+	Tunnels     bool           // the apiserver reaches nodes and pods through connections that the nodes open
+	Controllers []Controller   // Cairn's own, beside those of Kubernetes
+	Extension   Extension      // may be nil
+	Status      func(string)   // reports what the control plane waits for; may be nil
+	Problems    *problem.Board // gets what is wrong; may be nil
 
-	addresses []netip.Addr // of the machine, the one to advertise first; Run finds them
-	emulated  string       // Kubernetes version that the API server behaves as, 1.35; empty: its own; Run finds it
-	listen    netip.Addr   // the apiserver listens on; tests of several servers on one machine set it
-	lease     leaseTimes   // zero: those of a node
+	addresses     []netip.Addr // of the machine, the one to advertise first; Run finds them
+	emulated      string       // Kubernetes version that the API server behaves as, 1.35; empty: its own; Run finds it
+	auditInMemory bool         // the disk has no room for the audit log; Run finds it
+	listen        netip.Addr   // the apiserver listens on; tests of several servers on one machine set it
+	lease         leaseTimes   // zero: those of a node
 }
 
 // Founding is what the first server puts into its new cluster.

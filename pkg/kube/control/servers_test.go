@@ -25,6 +25,7 @@ import (
 	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // serverEnv holds the options of a server that runs in a process of its own: Kubernetes' parts share too much for two in
@@ -55,6 +56,7 @@ type serverProcess struct {
 	Life                               time.Duration // of certificates
 	Kubernetes                         string        // the version that it says it is; none: the data are not looked at
 	Trial                              bool
+	APIServerArgs                      []string
 	Plane                              bool // with the options of TestPlane
 
 	cmd  *exec.Cmd
@@ -85,6 +87,7 @@ func (s *serverProcess) options() Options {
 	if s.Identity != "" {
 		o.Founding = &Founding{}
 	}
+	o.Arguments.APIServer = s.APIServerArgs
 	if s.Plane {
 		planeOptions(&o)
 	}
@@ -98,7 +101,9 @@ func runServer(text string) error {
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), unix.SIGTERM)
 	defer cancel()
-	return Run(ctx, slog.New(slog.NewTextHandler(os.Stderr, nil)), s.options(), func() error { _, err := fmt.Println("ready"); return err })
+	o, log := s.options(), slog.New(slog.NewTextHandler(os.Stderr, nil))
+	o.Problems = problem.NewBoard(s.Dir, "control", log)
+	return Run(ctx, log, o, func() error { _, err := fmt.Println("ready"); return err })
 }
 
 // start starts the process and returns after how long it was ready.
