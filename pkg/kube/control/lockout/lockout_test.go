@@ -133,6 +133,19 @@ func guardOf(t *testing.T, objects ...runtime.Object) *Guard {
 	return g
 }
 
+// webhookFor returns the configuration of a webhook that has the name of its Service in the namespace policy.
+func webhookFor(resource, name string, policy registrationv1.FailurePolicyType) runtime.Object {
+	all := []string{"*"}
+	return &registrationv1.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: name}, Webhooks: []registrationv1.ValidatingWebhook{{
+		Name: "a.example", FailurePolicy: &policy,
+		Rules: []registrationv1.RuleWithOperations{{
+			Operations: []registrationv1.OperationType{registrationv1.Create},
+			Rule:       registrationv1.Rule{APIGroups: all, APIVersions: all, Resources: []string{resource}},
+		}},
+		ClientConfig: registrationv1.WebhookClientConfig{Service: &registrationv1.ServiceReference{Namespace: "policy", Name: name}},
+	}}}
+}
+
 type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
@@ -144,6 +157,9 @@ func TestPassOver(t *testing.T) {
 		}
 	}
 	hangs := func(r *http.Request) (*http.Response, error) { <-r.Context().Done(); return nil, r.Context().Err() }
+	operator := guardService.DeepCopy()
+	operator.Name, operator.Spec.Selector["app"] = "operator", "operator"
+	cluster := []runtime.Object{guardService, operator, webhookFor("pods", "guard", registrationv1.Fail), webhookFor("tills", "operator", registrationv1.Fail)}
 	const admitted = `"response":{"uid":"7","allowed":true`
 	status, own := request(kubelet, "update nodes/status /till"), request(replicas, "create pods policy/guard")
 	for _, tt := range []struct {
@@ -157,7 +173,9 @@ func TestPassOver(t *testing.T) {
 		{"essential, no answer", "", status, hangs, admitted},
 		{"own pod, answered", "guard", own, answers(200), "its own answer"},
 		{"own pod, no answer", "guard", own, hangs, admitted},
-		{"pod of another webhook", "other", own, hangs, "deadline exceeded"},
+		{"pod of another webhook for pods", "other", own, hangs, admitted},
+		{"pod of another webhook for pods, answered", "other", own, answers(200), "its own answer"},
+		{"pod of a webhook for something else", "other", request(replicas, "create pods policy/operator"), hangs, "deadline exceeded"},
 		{"other pod", "guard", request(replicas, "create pods policy/till"), hangs, "deadline exceeded"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -167,7 +185,7 @@ func TestPassOver(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			response, err := passOver{tt.webhook, guardOf(t, guardService), types.NamespacedName{Namespace: "policy", Name: tt.service}}.RoundTrip(r)
+			response, err := passOver{tt.webhook, guardOf(t, cluster...), types.NamespacedName{Namespace: "policy", Name: tt.service}}.RoundTrip(r)
 			var got []byte
 			if err == nil {
 				got, err = io.ReadAll(response.Body)
@@ -183,14 +201,8 @@ func TestPassOver(t *testing.T) {
 }
 
 func TestProblems(t *testing.T) {
-	configuration := func(policy registrationv1.FailurePolicyType) runtime.Object {
-		return &registrationv1.ValidatingWebhookConfiguration{ObjectMeta: metav1.ObjectMeta{Name: "guard"}, Webhooks: []registrationv1.ValidatingWebhook{{
-			Name: "a.example", FailurePolicy: &policy, Rules: make([]registrationv1.RuleWithOperations, 1),
-			ClientConfig: registrationv1.WebhookClientConfig{Service: &registrationv1.ServiceReference{Namespace: "policy", Name: "guard"}},
-		}}}
-	}
 	cluster := func(policy registrationv1.FailurePolicyType, ready bool) []runtime.Object {
-		return []runtime.Object{configuration(policy), guardService, &discoveryv1.EndpointSlice{
+		return []runtime.Object{webhookFor("pods", "guard", policy), guardService, &discoveryv1.EndpointSlice{
 			ObjectMeta: metav1.ObjectMeta{Namespace: "policy", Name: "x", Labels: map[string]string{discoveryv1.LabelServiceName: "guard"}},
 			Endpoints:  []discoveryv1.Endpoint{{Conditions: discoveryv1.EndpointConditions{Ready: &ready}}},
 		}}

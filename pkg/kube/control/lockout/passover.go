@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	admissionv1 "k8s.io/api/admission/v1"
@@ -43,8 +44,8 @@ func (g *Guard) passOverSilent(next webhook.AuthenticationInfoResolver) webhook.
 	}
 }
 
-// passOver admits a request in the place of a webhook that does not answer, if the request is essential or creates a pod of
-// this very webhook.
+// passOver admits a request in the place of a webhook that does not answer, if the request is essential, or creates a pod of
+// this very webhook or of a webhook for pods that has none.
 type passOver struct {
 	next    http.RoundTripper
 	guard   *Guard
@@ -69,11 +70,18 @@ func (p passOver) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (p passOver) applies(a admission.Attributes) bool {
-	if essential(a) {
-		return true
+	if !createsPod(a) {
+		return essential(a)
 	}
-	service, err := p.guard.services.Services(p.service.Namespace).Get(p.service.Name)
-	return err == nil && serves(a, service)
+	selects := func(namespace, name string) bool {
+		service, err := p.guard.services.Services(namespace).Get(name)
+		return err == nil && serves(a, service)
+	}
+	// Two webhooks for pods may each wait for the other. Whoever may edit the pods of one decides about pods anyway.
+	blocksPods := func(h hook) bool {
+		return h.service != nil && !h.failsOpen() && h.covers(a) && selects(h.service.Namespace, h.service.Name) && !p.guard.hasEndpoint(h.service)
+	}
+	return selects(p.service.Namespace, p.service.Name) || slices.ContainsFunc(p.guard.hooks(), blocksPods)
 }
 
 // call returns the webhook's whole answer, or an error if that does not come in time.

@@ -9,10 +9,6 @@ import (
 	"strings"
 	"time"
 
-	registrationv1 "k8s.io/api/admissionregistration/v1"
-	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
-	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apiserver/pkg/admission"
 
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -71,7 +67,7 @@ func (g *Guard) problems() (all problem.List) {
 			all = append(all, problem.AdmissionDenied.New(object, "webhook %s: "+denies, h.name, r.request).
 				WithRemedy("Make it admit the request, or remove it with %s.", remove))
 		}
-		if h.failurePolicy != nil && *h.failurePolicy == registrationv1.Ignore {
+		if h.failsOpen() {
 			continue
 		}
 		if h.service != nil && !g.hasEndpoint(h.service) {
@@ -99,47 +95,4 @@ func (g *Guard) problems() (all problem.List) {
 	})
 	// The webhooks of one configuration usually share their pods.
 	return slices.CompactFunc(all, func(a, b problem.Problem) bool { return a.Object == b.Object && a.Code == b.Code })
-}
-
-// hook is what validating and mutating webhooks have in common.
-type hook struct {
-	kind, configuration string // of the object that has it
-	name                string
-	failurePolicy       *registrationv1.FailurePolicyType
-	service             *registrationv1.ServiceReference // nil: it has a URL
-}
-
-// hooks returns the webhooks that have rules. A lister of everything does not fail.
-func (g *Guard) hooks() (all []hook) {
-	validating, _ := g.validating.List(labels.Everything())
-	for _, c := range validating {
-		for _, w := range c.Webhooks {
-			if len(w.Rules) > 0 {
-				all = append(all, hook{"ValidatingWebhookConfiguration", c.Name, w.Name, w.FailurePolicy, w.ClientConfig.Service})
-			}
-		}
-	}
-	mutating, _ := g.mutating.List(labels.Everything())
-	for _, c := range mutating {
-		for _, w := range c.Webhooks {
-			if len(w.Rules) > 0 {
-				all = append(all, hook{"MutatingWebhookConfiguration", c.Name, w.Name, w.FailurePolicy, w.ClientConfig.Service})
-			}
-		}
-	}
-	return all
-}
-
-// hasEndpoint reports whether something may answer at a Service.
-func (g *Guard) hasEndpoint(ref *registrationv1.ServiceReference) bool {
-	service, err := g.services.Services(ref.Namespace).Get(ref.Name)
-	if err != nil {
-		return false
-	}
-	if service.Spec.Type == corev1.ServiceTypeExternalName {
-		return true
-	}
-	all, _ := g.endpoints.EndpointSlices(ref.Namespace).List(labels.SelectorFromSet(labels.Set{discoveryv1.LabelServiceName: ref.Name}))
-	ready := func(e discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
-	return slices.ContainsFunc(all, func(s *discoveryv1.EndpointSlice) bool { return slices.ContainsFunc(s.Endpoints, ready) })
 }
