@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"os"
@@ -39,4 +40,19 @@ func (h Header) CheckForSeed() error {
 		return errors.New("this is an agent's backup; let the machine join without it, then use `cairnctl restore`")
 	}
 	return nil
+}
+
+// CheckForSeed returns an error unless key opens file without a person's help, and file is a server's backup.
+func CheckForSeed(file, key []byte) error {
+	ids, err := ParseIdentities(key, func() (string, error) {
+		return "", errors.New("the key has a passphrase, and nobody can type it at the first boot; give a copy without one")
+	})
+	if err != nil {
+		return err
+	}
+	b, err := Open(bytes.NewReader(file), ids)
+	if err != nil {
+		return err
+	}
+	return b.Header.CheckForSeed()
 }

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"text/tabwriter"
 	"time"
@@ -22,24 +21,24 @@ import (
 )
 
 // generations returns the configurations that the machine keeps, the newest first. It warns of damaged ones.
-func (n node) generations(warnings io.Writer) ([]generation.Generation, error) {
+func (n node) generations(warnings io.Writer) (generation.History, error) {
 	s := generation.Store{Dir: filepath.Join(n.root, generation.Dir), Release: release.Version, Schema: release.ConfigSchema}
-	all, err := s.List()
+	h, err := s.History()
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return nil, explain(err)
+		return h, explain(err)
 	case err != nil:
 		fmt.Fprintln(warnings, "warning:", err)
-	case len(all) == 0:
-		return nil, errors.New("this machine keeps no configurations; run cairnctl on the node itself, or give --node NAME")
+	case len(h.All) == 0:
+		return h, errors.New("this machine keeps no configurations; run cairnctl on the node itself, or give --node NAME")
 	}
-	return all, nil
+	return h, nil
 }
 
 // generationNumbers returns the generations' numbers.
 func (n node) generationNumbers(context.Context) (numbers []string) {
-	all, _ := n.generations(io.Discard) // none: no names
-	for _, g := range all {
+	h, _ := n.generations(io.Discard) // none: no names
+	for _, g := range h.All {
 		numbers = append(numbers, strconv.Itoa(g.Number))
 	}
 	return numbers
@@ -63,7 +62,7 @@ func generationsCommand(n node) *cobra.Command {
 		Args:    usage(cobra.NoArgs),
 	}
 	return show(cmd, func(ctx context.Context, _ []string) ([]listed, error) {
-		all, err := n.generations(cmd.ErrOrStderr())
+		h, err := n.generations(cmd.ErrOrStderr())
 		if err != nil {
 			return nil, err
 		}
@@ -75,8 +74,8 @@ func generationsCommand(n node) *cobra.Command {
 			}
 		}
 		var lines []listed
-		for i, g := range all {
-			lines = append(lines, listed{g.Number, g.Kept, g.Release, g.Schema, changes(all, i), g.Number == used})
+		for _, g := range h.All {
+			lines = append(lines, listed{g.Number, g.Kept, g.Release, g.Schema, h.Changes(g.Number), g.Number == used})
 		}
 		return lines, nil
 	}, printGenerations)
@@ -96,49 +95,21 @@ func printGenerations(w io.Writer, all []listed) error {
 }
 
 // current returns the number of the generation in use. If the machine does not answer, that is the newest.
-func (n node) current(ctx context.Context, all []generation.Generation) string {
-	st, err := n.status(ctx)
-	if err == nil && st.Config != nil && slices.ContainsFunc(all, func(g generation.Generation) bool { return g.Number == st.Config.Generation }) {
-		return strconv.Itoa(st.Config.Generation)
+func (n node) current(ctx context.Context, h generation.History) int {
+	if st, err := n.status(ctx); err == nil && st.Config != nil {
+		return h.Current(st.Config.Generation)
 	}
-	return strconv.Itoa(all[0].Number)
+	return h.Current(0)
 }
 
-// changes describes how much all[i] differs from the generation before it.
-func changes(all []generation.Generation, i int) string {
-	c, err := merged(all[i])
-	if err != nil {
-		return "cannot be read by this release"
+// pick returns the configuration of the generation that the first of args names, or else of the one with that number.
+func pick(h generation.History, args []string, number int) (_ *config.Config, err error) {
+	if len(args) > 0 {
+		if number, err = strconv.Atoi(args[0]); err != nil {
+			return nil, usageError{fmt.Errorf("%q is not a generation; see 'cairnctl config generations'", args[0])}
+		}
 	}
-	if i+1 == len(all) {
-		return fmt.Sprintf("%d settings", len(c.Settings()))
-	}
-	before, err := merged(all[i+1])
-	if err != nil {
-		return "unknown"
-	}
-	return fmt.Sprintf("%d lines", len(config.Difference(before, c)))
-}
-
-func merged(g generation.Generation) (*config.Config, error) {
-	if g.Schema > release.ConfigSchema {
-		return nil, fmt.Errorf("generation %d was kept by the newer release %s, which this one cannot read", g.Number, g.Release)
-	}
-	c, _, err := config.MergeKept(g.Sources)
-	return c, err
-}
-
-// pick returns the generation that text names.
-func pick(all []generation.Generation, text string) (*config.Config, error) {
-	number, err := strconv.Atoi(text)
-	if err != nil {
-		return nil, usageError{fmt.Errorf("%q is not a generation; see 'cairnctl config generations'", text)}
-	}
-	i := slices.IndexFunc(all, func(g generation.Generation) bool { return g.Number == number })
-	if i < 0 {
-		return nil, fmt.Errorf("generation %d is not kept; see 'cairnctl config generations'", number)
-	}
-	return merged(all[i])
+	return h.Config(number)
 }
 
 func showConfigCommand(n node) *cobra.Command {
@@ -150,11 +121,11 @@ func showConfigCommand(n node) *cobra.Command {
 		ValidArgsFunction: completeArgument(n.generationNumbers),
 	}
 	return show(cmd, func(ctx context.Context, args []string) ([]config.Setting, error) {
-		all, err := n.generations(cmd.ErrOrStderr())
+		h, err := n.generations(cmd.ErrOrStderr())
 		if err != nil {
 			return nil, err
 		}
-		c, err := pick(all, append(args, n.current(ctx, all))[0])
+		c, err := pick(h, args, n.current(ctx, h))
 		if err != nil {
 			return nil, err
 		}
@@ -171,18 +142,15 @@ func diffConfigCommand(n node) *cobra.Command {
 		ValidArgsFunction: completeArgument(n.generationNumbers),
 	}
 	return show(cmd, func(ctx context.Context, args []string) ([]string, error) {
-		all, err := n.generations(cmd.ErrOrStderr())
+		h, err := n.generations(cmd.ErrOrStderr())
 		if err != nil {
 			return nil, err
 		}
-		if len(args) == 0 {
-			args = append(args, strconv.Itoa(all[min(1, len(all)-1)].Number))
-		}
-		from, err := pick(all, args[0])
+		from, err := pick(h, args, h.BeforeNewest())
 		if err != nil {
 			return nil, err
 		}
-		to, err := pick(all, append(args[1:], n.current(ctx, all))[0])
+		to, err := pick(h, args[min(1, len(args)):], n.current(ctx, h))
 		if err != nil {
 			return nil, err
 		}

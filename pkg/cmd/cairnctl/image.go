@@ -1,15 +1,11 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
-	"slices"
 	"strings"
 	"time"
 
@@ -52,7 +48,7 @@ func imageCommand() *cobra.Command {
 		}
 		size, badSize := parseSize(grow)
 		seed, badSeed := checkedSeed(cmd, document)
-		archives, badImages := archivesIn(images)
+		archives, badImages := imagefile.ArchivesIn(images)
 		files, badBackup := seedBackupFiles(backup, backupKey)
 		if err := errors.Join(badSize, badSeed, badImages, badBackup); err != nil {
 			return err
@@ -88,13 +84,13 @@ func imageCommand() *cobra.Command {
 }
 
 // seedBackupFiles reads a backup and its key, and returns them by their names in the seed. Without a backup the map is empty.
-func seedBackupFiles(backup, key string) (map[string][]byte, error) {
+func seedBackupFiles(file, key string) (map[string][]byte, error) {
 	files := map[string][]byte{}
-	if backup == "" {
+	if file == "" {
 		return files, nil
 	}
 	system, _ := partition.Find(partition.Table(false), partition.System)
-	for name, from := range map[string]string{partition.SeedBackup: backup, partition.SeedBackupKey: key} {
+	for name, from := range map[string]string{partition.SeedBackup: file, partition.SeedBackupKey: key} {
 		if info, err := os.Stat(from); err == nil && info.Size() > system.Size { // before it fills the memory
 			return nil, backupTooLarge(from, fmt.Errorf("it has %d MiB, and all of %s has %d", info.Size()>>20, partition.System, system.Size>>20))
 		}
@@ -107,25 +103,10 @@ func seedBackupFiles(backup, key string) (map[string][]byte, error) {
 		}
 		files[filepath.Base(name)] = data
 	}
-	if err := checkSeedBackup(files[filepath.Base(partition.SeedBackup)], files[filepath.Base(partition.SeedBackupKey)]); err != nil {
-		return nil, fmt.Errorf("a machine could not restore %s with %s: %w", backup, key, err)
+	if err := backup.CheckForSeed(files[filepath.Base(partition.SeedBackup)], files[filepath.Base(partition.SeedBackupKey)]); err != nil {
+		return nil, fmt.Errorf("a machine could not restore %s with %s: %w", file, key, err)
 	}
 	return files, nil
-}
-
-// checkSeedBackup returns an error unless key opens file without a person's help, and file is a server's backup.
-func checkSeedBackup(file, key []byte) error {
-	ids, err := backup.ParseIdentities(key, func() (string, error) {
-		return "", errors.New("the key has a passphrase, and nobody can type it at the first boot; give a copy without one")
-	})
-	if err != nil {
-		return err
-	}
-	b, err := backup.Open(bytes.NewReader(file), ids)
-	if err != nil {
-		return err
-	}
-	return b.Header.CheckForSeed()
 }
 
 func backupTooLarge(backup string, cause error) error {
@@ -162,46 +143,6 @@ func checkedSeed(cmd *cobra.Command, file string) ([]byte, error) {
 		warn(cmd, []string{file + " has no ssh_authorized_keys and no password, so nobody can log in"})
 	}
 	return all[0].Data, nil
-}
-
-var archiveName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._+@-]{0,80}\.(tar|tar\.gz|tgz|tar\.zst)$`)
-
-// archivesIn lists the container images in dir. Any other file is an error, because no machine would import it.
-func archivesIn(dir string) (paths []string, err error) {
-	if dir == "" {
-		return nil, nil
-	}
-	entries, err := os.ReadDir(dir)
-	for _, e := range entries {
-		switch path := filepath.Join(dir, e.Name()); {
-		case strings.HasPrefix(e.Name(), "."):
-		case e.IsDir() || !archiveName.MatchString(e.Name()):
-			err = errors.Join(err, fmt.Errorf("%s: must be a file named by up to 80 letters, digits and . _ -, "+
-				"beginning with a letter or digit and ending in .tar, .tar.gz, .tgz or .tar.zst", path))
-		case slices.ContainsFunc(paths, func(other string) bool { return strings.EqualFold(other, path) }):
-			err = errors.Join(err, fmt.Errorf("%s: another name differs only in case, and the image cannot hold both; rename one", path))
-		case !isArchive(path):
-			err = errors.Join(err, fmt.Errorf("%s is not an archive; `docker save -o %[1]s IMAGE` writes one", path))
-		default:
-			paths = append(paths, path)
-		}
-	}
-	if err == nil && len(paths) == 0 {
-		err = fmt.Errorf("%s has no container images; `docker save -o %[1]s/NAME.tar IMAGE` writes one", dir)
-	}
-	return paths, err
-}
-
-// isArchive reports whether a file begins as those of gzip, zstd or tar do.
-func isArchive(path string) bool {
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	head := make([]byte, 262)
-	_, _ = io.ReadFull(f, head) // a short file ends in zeros
-	return string(head[:2]) == "\x1f\x8b" || string(head[:4]) == "\x28\xb5\x2f\xfd" || string(head[257:]) == "ustar"
 }
 
 // unpacked returns the path of an image that is not compressed: path, or a new file beside it.

@@ -3,19 +3,13 @@
 package main
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
-	"os"
 	"os/signal"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
@@ -107,6 +101,9 @@ func (i *installer) say(format string, args ...any) {
 
 // choose returns the disk that args or the user name.
 func (i *installer) choose(args []string) (install.Disk, error) {
+	if slices.Contains(args, "") { // as from a variable that is not set: it must not stand for the only disk
+		return install.Disk{}, errors.New(`"" is not a disk to install on`)
+	}
 	if wait := blockdev.SettleTime(); i.yes && len(args) == 0 && wait > 0 { // else the first of two disks would pass for the only one
 		i.say("Waiting %s for further disks.", wait)
 		if err := retry.Pause(i.cmd.Context(), wait); err != nil {
@@ -114,41 +111,15 @@ func (i *installer) choose(args []string) (install.Disk, error) {
 		}
 	}
 	disks, err := i.system.Disks()
-	switch {
-	case err != nil:
+	if err != nil {
 		return install.Disk{}, err
-	case len(disks) == 0:
-		return install.Disk{}, errors.New("this machine has no other disk than the one that it runs from")
-	case len(args) == 0 && len(disks) == 1:
-		return disks[0], nil
 	}
-	var list []string
-	for _, d := range disks {
-		holds := cmp.Or(d.Summary(), "blank")
-		if i.system.Fits(d) != nil {
-			holds += "; Cairn cannot run from it"
-		}
-		list = append(list, d.String()+"  ("+holds+")")
+	d, err := i.system.Choose(disks, strings.Join(args, ""))
+	if errors.Is(err, install.ErrWhichDisk) && !i.yes {
+		answer, _ := ask(i.cmd, "Cairn can be installed on a disk; "+i.system.List(disks)+"\nWhich one? ") // nobody may be there
+		return i.system.Choose(disks, answer)
 	}
-	others := "the disks, besides the one that this system runs from, are:\n  " + strings.Join(list, "\n  ")
-	if len(args) == 0 {
-		var answer string
-		if !i.yes {
-			answer, _ = ask(i.cmd, "Cairn can be installed on a disk; "+others+"\nWhich one? ") // nobody may be there
-		}
-		if answer == "" {
-			return install.Disk{}, errors.New("name the disk to install on; " + others)
-		}
-		args = []string{answer}
-	}
-	path := args[0]
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		path = target
-	}
-	if at := slices.IndexFunc(disks, func(d install.Disk) bool { return d.Path() == path || d.Name == path }); at >= 0 {
-		return disks[at], nil
-	}
-	return install.Disk{}, fmt.Errorf("%q is not a disk to install on; %s", args[0], others)
+	return d, err
 }
 
 func (i *installer) run(d install.Disk) (err error) {
@@ -171,7 +142,6 @@ func (i *installer) run(d install.Disk) (err error) {
 	if err != nil {
 		return fmt.Errorf("nothing is changed: %w", err)
 	}
-	keeps, takes := action == install.Keep, action == install.TakeOver
 	unconfigured := i.config == "" && !i.system.HasSeed()
 	if action == install.Erase && unconfigured && !i.yes {
 		if i.config, err = ask(i.cmd, "This USB drive has no configuration. Give github:NAME, gitlab:NAME, or the URL of a config.yaml: "); err != nil {
@@ -183,17 +153,7 @@ func (i *installer) run(d install.Disk) (err error) {
 			return err
 		}
 	}
-	switch {
-	case keeps && o.Config == nil:
-		i.say("%s holds Cairn. It gets this system, and keeps its data and its configuration.", d)
-	case keeps:
-		i.say("%s holds Cairn. It gets this system and the new seed/config.yaml, and keeps its data.", d)
-	case takes:
-		i.say("%s holds k3OS. Cairn replaces it, and keeps its volumes, its cluster's objects and its configuration. It does not "+
-			"keep container images and logs. See `cairnctl help k3os`.", d)
-	default:
-		i.say("ALL OF %s WILL BE ERASED:\n  %s", d, cmp.Or(strings.Join(d.Partitions, "\n  "), d.Summary(), "it is blank"))
-	}
+	i.say("%s", action.Describe(d, o))
 	if err := confirm(i.cmd, i.yes, d.Name); err != nil {
 		return err
 	}
@@ -201,7 +161,7 @@ func (i *installer) run(d install.Disk) (err error) {
 	if err := i.system.Install(i.cmd.Context(), d, o); err != nil {
 		return err
 	}
-	if takes {
+	if action == install.TakeOver {
 		i.say("The USB drive keeps a copy of k3OS's data, with its secrets, in %s.", install.Backup)
 	}
 	i.say("Cairn is installed on %s. Take the USB drive out when the machine is off, or let it start from that disk.", d.Path())
@@ -251,7 +211,7 @@ func (i *installer) checkRelease(d install.Disk) error {
 	}) != nil {
 		return nil // its system is missing or damaged, and this one repairs it
 	}
-	problem := releaseProblem(installed, own)
+	problem := release.DataProblem(installed, own)
 	switch {
 	case problem == "":
 	case i.yes:
@@ -262,48 +222,13 @@ func (i *installer) checkRelease(d install.Disk) error {
 	return nil
 }
 
-// releaseProblem says why the data of the release installed may not work with the release next, or returns "".
-func releaseProblem(installed, next release.Info) string {
-	switch {
-	case release.Compare(next.Version, installed.Version) < 0:
-		return fmt.Sprintf("holds Cairn %s, and this system is the older %s", installed.Version, next.Version)
-	case release.KubernetesSkips(installed.Kubernetes, next.Kubernetes):
-		return fmt.Sprintf("holds the data of Kubernetes %s, which cannot go to this system's %s in one step", installed.Kubernetes, next.Kubernetes)
-	}
-	return ""
-}
-
 // document returns the checked configuration that --config names.
 func (i *installer) document() (data []byte, err error) {
-	switch {
-	case strings.Contains(i.config, "://"):
-		data, err = fetchDocument(i.cmd.Context(), i.config)
-	case config.KeyURL(i.config) != "":
-		data, err = (&config.Config{SSHAuthorizedKeys: []string{i.config}}).Marshal()
-	default:
-		data, err = os.ReadFile(i.config)
-	}
-	if err != nil {
+	if data, err = install.ReadConfig(i.cmd.Context(), i.config); err != nil {
 		return nil, fmt.Errorf("--config: %w", err)
 	}
 	all := []config.Source{{Name: "config.yaml", Data: data}}
 	warn(i.cmd, config.Warnings(all))
 	_, _, err = config.Merge(all)
 	return data, err
-}
-
-func fetchDocument(ctx context.Context, url string) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := (&http.Client{Timeout: time.Minute}).Do(request)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", request.URL.Host, errors.Unwrap(err)) // without the URL, which may hold a secret
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
-	}
-	return io.ReadAll(io.LimitReader(response.Body, config.MaxSize+1)) // the check refuses the one byte more
 }

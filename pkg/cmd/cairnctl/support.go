@@ -9,19 +9,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-	"golang.org/x/sys/unix"
 
-	"github.com/cairn-os/cairn/pkg/boot/crashlog"
-	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
-	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	"github.com/cairn-os/cairn/pkg/config"
-	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/support"
@@ -66,90 +57,28 @@ func (n node) bundle(cmd *cobra.Command) support.Bundle {
 	if st.Hostname == "" {
 		st.Hostname, _ = os.Hostname()
 	}
+	m := support.Machine{
+		Root: n.root, LogDir: n.paths.logs, ResolvConf: n.resolvConf, Command: n.capture,
+		KernelLog: func(ctx context.Context, w io.Writer) error { return n.kernelLog(ctx, w, logfile.Options{Lines: -1}) },
+	}
 	return support.Bundle{
 		Dir:        fmt.Sprintf("cairn-support-%s-%s", st.Hostname, time.Now().UTC().Format("20060102T150405Z")),
-		Collectors: slices.Concat(n.machineCollectors(), n.clusterCollectors(st)),
+		Collectors: m.Collectors(st),
 		Mask:       n.redactor(cmd).String, Timeout: collectTimeout,
 		Progress: func(line string) { fmt.Fprintln(cmd.ErrOrStderr(), line) },
 	}
 }
 
-// machineCollectors are the parts of every bundle. People who are not root get it, so no part may print what the redactor cannot know:
-// the arguments of processes, for example, are those of pods, too.
-func (n node) machineCollectors() []support.Collector {
-	at := func(path string) string { return filepath.Join(n.root, path) }
-	return []support.Collector{
-		n.output("status.txt", "status"),
-		n.output("status.json", "status --output json"),
-		n.output("config/show.txt", "config show"),
-		n.output("config/generations.txt", "config generations"),
-		n.output("config/diff.txt", "config diff"),
-		support.Folder("logs", n.paths.logs),
-		support.Text("logs/kernel.log", func(ctx context.Context, w io.Writer) error {
-			return n.kernelLog(ctx, w, logfile.Options{Lines: -1})
-		}),
-		support.Folder("previous-logs", at(logfile.PreviousDir)),
-		support.Folder("crash", at(crashlog.Kept)),
-		support.Certificates("certificates.txt", at(layout.ServerTLSDir), at(layout.AgentTLSDir)),
-		support.Copy("system/cmdline.txt", at("/proc/cmdline")),
-		support.Copy("system/meminfo.txt", at("/proc/meminfo")),
-		support.Copy("system/mounts.txt", at("/proc/mounts")),
-		support.Programs("system/processes.txt", "uptime", "ps -o pid,ppid,stat,rss,comm"),
-		support.Programs("system/disks.txt", "lsblk -o NAME,SIZE,TYPE,RO,FSTYPE,PARTLABEL,MODEL", "df -h", "df -i /var"),
-		support.Programs("network/addresses.txt", "ip address", "ip neigh"),
-		support.Programs("network/routes.txt", "ip route show table all", "ip -6 route", "ip rule"),
-		support.Programs("network/firewall.txt", "nft list ruleset"),
-		support.Copy("network/counters.txt", at("/proc/net/dev")),
-		support.Copy("network/resolv.conf", n.resolvConf),
+// capture writes what a command line of cairnctl prints. A status that finds a problem has not failed.
+func (n node) capture(ctx context.Context, w io.Writer, args []string) error {
+	cmd := newRoot(n.paths)
+	cmd.SetArgs(args)
+	cmd.SetOut(w)
+	cmd.SetErr(w)
+	if err := cmd.ExecuteContext(ctx); !errors.As(err, new(finding)) {
+		return err
 	}
-}
-
-// clusterCollectors are the parts that depend on what the machine is. If nobody tells its role, its membership does.
-func (n node) clusterCollectors(st status.Status) []support.Collector {
-	if st.Config != nil && st.Config.Idle != "" {
-		return nil
-	}
-	member := filepath.Join(n.root, membership.Path)
-	role := st.Role
-	if role == "" {
-		role = string(membership.RoleOf(member, membership.Server))
-	}
-	var all []support.Collector
-	if st.Slot.Name != "" || st.Role == "" {
-		all = append(all, n.output("upgrade/status.txt", "upgrade status"), n.output("upgrade/history.json", "upgrade history --output json"))
-	}
-	if st.Role == "" || slices.ContainsFunc(st.Processes, func(p status.Process) bool { return p.Name == "store" }) {
-		all = append(all, n.output("store/status.txt", "store status"), n.output("store/snapshots.txt", "store snapshots"))
-	}
-	containers := support.Programs("kubernetes/containers.txt", "crictl ps --all") // it needs no API server
-	switch role {
-	case config.RoleServer:
-		api := support.API(kubeclient.Direct{
-			TLSDir: filepath.Join(n.root, layout.ServerTLSDir), User: "admin", Membership: member, First: []string{layout.OwnAPIServer()},
-		}.Access)
-		all = append(all, containers, n.output("kubernetes/cluster.txt", "cluster status"),
-			api.Nodes("kubernetes/nodes.jsonl"), api.Pods("kubernetes/pods.jsonl", ""), api.Events("kubernetes/events.jsonl"))
-	case config.RoleAgent: // it may list only its own pods, and no Events
-		api := support.API(kubeclient.Direct{
-			TLSDir: filepath.Join(n.root, layout.AgentTLSDir), User: "kubelet-client", Membership: member, First: []string{layout.OwnBalancer()},
-		}.Access)
-		all = append(all, containers, api.Nodes("kubernetes/nodes.jsonl"), api.Pods("kubernetes/pods.jsonl", st.Hostname))
-	}
-	return all
-}
-
-// output collects what a command line of cairnctl prints. A status that finds a problem has not failed.
-func (n node) output(name, line string) support.Collector {
-	return support.Text(name, func(ctx context.Context, w io.Writer) error {
-		cmd := newRoot(n.paths)
-		cmd.SetArgs(strings.Fields(line))
-		cmd.SetOut(w)
-		cmd.SetErr(w)
-		if err := cmd.ExecuteContext(ctx); !errors.As(err, new(finding)) {
-			return err
-		}
-		return nil
-	})
+	return nil
 }
 
 func writeBundle(cmd *cobra.Command, b support.Bundle, w io.Writer) error {
@@ -163,7 +92,7 @@ func writeBundle(cmd *cobra.Command, b support.Bundle, w io.Writer) error {
 // saveBundle writes the bundle to a new file, and prints its path. If path is "", it chooses one.
 func saveBundle(cmd *cobra.Command, b support.Bundle, path string) error {
 	if path == "" {
-		path = filepath.Join(firstWritable(".", layout.TempDir, "/tmp"), b.Dir+".tar.gz")
+		path = b.DefaultPath()
 	}
 	path, err := filepath.Abs(path)
 	if err == nil {
@@ -174,21 +103,4 @@ func saveBundle(cmd *cobra.Command, b support.Bundle, path string) error {
 	}
 	_, err = fmt.Fprintln(cmd.OutOrStdout(), path)
 	return err
-}
-
-// bundleSpace is more than a bundle needs, in bytes.
-const bundleSpace = 8 << 20
-
-// firstWritable returns the first of dirs that is neither read-only nor full, or else the last.
-func firstWritable(dirs ...string) string {
-	for _, dir := range dirs {
-		var disk unix.Statfs_t
-		if unix.Access(dir, unix.W_OK) != nil || unix.Statfs(dir, &disk) != nil {
-			continue
-		}
-		if disk.Bavail*uint64(disk.Bsize) >= bundleSpace {
-			return dir
-		}
-	}
-	return dirs[len(dirs)-1]
 }

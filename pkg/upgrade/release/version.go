@@ -56,6 +56,18 @@ func KubernetesSkips(from, to string) bool {
 	return toMinor < fromMinor || toMinor > fromMinor+1
 }
 
+// DataProblem says why the data of the release installed may not work with the release next, or returns "". The text
+// continues the name of their disk.
+func DataProblem(installed, next Info) string {
+	switch {
+	case Compare(next.Version, installed.Version) < 0:
+		return fmt.Sprintf("holds Cairn %s, and this system is the older %s", installed.Version, next.Version)
+	case KubernetesSkips(installed.Kubernetes, next.Kubernetes):
+		return fmt.Sprintf("holds the data of Kubernetes %s, which cannot go to this system's %s in one step", installed.Kubernetes, next.Kubernetes)
+	}
+	return ""
+}
+
 // isVersion reports whether text is a complete semantic version without build metadata.
 func isVersion(text string) bool { return semver.Canonical("v"+text) == "v"+text }
 
