@@ -5,6 +5,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -25,40 +26,35 @@ If this is the cluster's last server, the cluster is gone. Otherwise the cluster
 server with 'kubectl delete node NAME', unless the machine is to come back under its name.`
 
 func resetCommand(n node) *cobra.Command {
-	var request reset.Request
-	var yes, retire bool
+	var order reset.Order
+	var yes bool
 	cmd := &cobra.Command{
 		Use: "reset", Short: "Return the machine to its factory state and reboot it", Long: resetLong,
 		Example: "  cairnctl reset\n  cairnctl reset --keep-config --yes\n  cairnctl reset --retire",
 		Args:    usage(cobra.NoArgs),
 	}
-	cmd.Flags().BoolVar(&request.KeepConfig, "keep-config", false, "keep /var/lib/cairn/config.yaml and config.d")
+	cmd.Flags().BoolVar(&order.KeepConfig, "keep-config", false, "keep /var/lib/cairn/config.yaml and config.d")
 	cmd.Flags().BoolVar(&yes, "yes", false, "don't ask")
-	cmd.Flags().BoolVar(&retire, "retire", false, "destroy the keys of an encrypted machine, and switch it off")
+	cmd.Flags().BoolVar(&order.Retire, "retire", false, "destroy the keys of an encrypted machine, and switch it off")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if retire && request.KeepConfig {
-			return usageError{errors.New("--retire keeps nothing; leave out --keep-config")}
-		}
-		if retire && !sources.Encrypted(n.root) {
-			return errors.New("this machine is not encrypted, so --retire has no keys to destroy; use `cairnctl reset`, and erase or destroy the disk")
+		encrypted := sources.Encrypted(n.root)
+		if err := order.Check(encrypted); errors.Is(err, reset.ErrContradiction) {
+			return usageError{err}
+		} else if err != nil {
+			return err
 		}
 		st, err := n.status(cmd.Context())
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "All data of %s will be removed permanently.\n", st.Hostname)
-		if retire {
-			fmt.Fprintln(cmd.ErrOrStderr(), "Its keys will be destroyed. It switches off, and needs a new installation.")
-		} else if sources.Encrypted(n.root) && !request.KeepConfig {
-			fmt.Fprintln(cmd.ErrOrStderr(), "It will be unlocked as its seed says. To keep later changes of cairn.encryption, use --keep-config.")
-		}
+		cmd.PrintErrln(strings.Join(order.Describe(st.Hostname, encrypted), "\n"))
 		if err := confirm(cmd, yes, st.Hostname); err != nil {
 			return err
 		}
-		if retire {
+		if order.Retire {
 			return retireMachine(cmd, n)
 		}
-		if err := request.Write(n.root); err != nil {
+		if err := order.Write(n.root); err != nil {
 			return err
 		}
 		// The request stays after an error, because the reboot may have begun all the same.
