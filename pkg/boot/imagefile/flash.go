@@ -13,6 +13,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // chunk is the unit of reading and writing. Images and their partitions are multiples of it.
@@ -101,16 +102,11 @@ func (s *Source) each(ctx context.Context, do func(at int64, data []byte) error)
 }
 
 // Unpack writes the image to a new file, with holes where it is blank.
-func (s *Source) Unpack(ctx context.Context, path string, progress Progress) (err error) {
-	out, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		if err = errors.Join(err, out.Close()); err != nil {
-			err = errors.Join(err, os.Remove(path))
-		}
-	}()
+func (s *Source) Unpack(ctx context.Context, path string, progress Progress) error {
+	return atomicfile.Create(path, func(out *os.File) error { return s.unpack(ctx, out, progress) })
+}
+
+func (s *Source) unpack(ctx context.Context, out *os.File, progress Progress) error {
 	if err := s.each(ctx, func(at int64, data []byte) (err error) {
 		if progress("unpack", min(at, s.Size), s.Size); !blank(data) {
 			_, err = out.WriteAt(data, at)
@@ -119,7 +115,7 @@ func (s *Source) Unpack(ctx context.Context, path string, progress Progress) (er
 	}); err != nil {
 		return err
 	}
-	_, err = out.WriteAt(s.head, 0) // the backup of the table has given the file its length
+	_, err := out.WriteAt(s.head, 0) // the backup of the table has given the file its length
 	return err
 }
 

@@ -2,7 +2,6 @@ package atomicfile
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,11 +10,16 @@ import (
 )
 
 // Create makes a new file of mode 0600 with what write writes, which may be large. The file gets its name only when it is complete and on
-// the disk. Create never replaces a file.
+// the disk. Create never replaces a file: the error then matches fs.ErrExist.
 //
 // Until then the file has no name, so a kill or a power cut leaves nothing. FAT, NFS and macOS cannot do that. There it is called
 // NAME.cairn-NUMBER.partial, and the next Create in that directory removes what was left.
 func Create(path string, write func(*os.File) error) error { return create(path, write, openUnnamed) }
+
+type existsError string
+
+func (e existsError) Error() string { return string(e) + " exists: name a file that does not" }
+func (e existsError) Unwrap() error { return fs.ErrExist }
 
 // draft is a file that is being written.
 type draft struct {
@@ -27,7 +31,7 @@ type draft struct {
 }
 
 func create(path string, write func(*os.File) error, unnamed func(path string) (draft, error)) error {
-	exists := fmt.Errorf("%s exists: name a file that does not", path)
+	exists := existsError(path)
 	if _, err := os.Lstat(path); err == nil {
 		return exists
 	}
