@@ -36,7 +36,7 @@ func Find(tree fs.FS) (all []Test, err error) {
 		switch {
 		case err != nil:
 			return err
-		case name == "out" || name == ".git" || d.Name() == "testdata":
+		case d.IsDir() && (name == "out" || name == ".git" || d.Name() == "testdata"): // in a worktree, .git is a file
 			return fs.SkipDir
 		case !strings.HasSuffix(name, "_test.go"):
 			return nil

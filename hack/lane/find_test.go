@@ -9,7 +9,9 @@ import (
 )
 
 func treeWith(source string) fstest.MapFS {
-	return fstest.MapFS{"a/a_test.go": {Data: []byte("package a\n" + source)}, "a/testdata/b_test.go": {Data: []byte("no Go")}}
+	return fstest.MapFS{
+		".git": {Data: []byte("gitdir: elsewhere")}, "a/a_test.go": {Data: []byte("package a\n" + source)}, "a/testdata/b_test.go": {Data: []byte("no Go")},
+	}
 }
 
 func TestFind(t *testing.T) {
