@@ -32,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
 
 // System is the running system, which installs itself.
@@ -78,7 +79,7 @@ func Running() (*System, error) {
 	s := &System{disk: disk, slot: slot.Slot(name), root: fmt.Sprintf("/dev/dm-%d", unix.Minor(root.Dev)), table: partition.Table(has(own, partition.BIOS))}
 	s.takeovers, s.backup = takeoverDir, exists(filepath.Join(layout.SystemMount, partition.SeedBackup))
 	if seeds := sources.Seeds(sources.SeedRoot("/")); len(seeds) > 0 {
-		if s.seed, err = os.ReadFile(seeds[0]); err != nil {
+		if s.seed, err = smallfile.Read(seeds[0], config.MaxSize); err != nil {
 			return nil, err
 		}
 	}

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
 
 // ReadConfig returns a config file for the installed machine, without checking it. from is a path, a URL, or an account such as
@@ -22,7 +22,7 @@ func ReadConfig(ctx context.Context, from string) ([]byte, error) {
 	case config.KeyURL(from) != "":
 		return (&config.Config{SSHAuthorizedKeys: []string{from}}).Marshal()
 	}
-	return os.ReadFile(from)
+	return smallfile.Read(from, config.MaxSize)
 }
 
 func fetchDocument(ctx context.Context, url string) ([]byte, error) {

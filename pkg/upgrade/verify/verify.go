@@ -21,6 +21,7 @@ import (
 	"github.com/theupdateframework/go-tuf/v2/metadata"
 	"github.com/theupdateframework/go-tuf/v2/metadata/trustedmetadata"
 
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 	"github.com/cairn-os/cairn/pkg/upgrade/chunk"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -193,7 +194,8 @@ func (d *directory) signatures(anchor []byte, now time.Time, r *Report) error {
 }
 
 func (d *directory) read(name string) ([]byte, error) {
-	return os.ReadFile(filepath.Join(d.dir, "metadata", name))
+	const most = 16 << 20 // more than a machine takes
+	return smallfile.Read(filepath.Join(d.dir, "metadata", name), most)
 }
 
 // target returns a target file that is as long and has the digest that was
@@ -207,7 +209,7 @@ func (d *directory) target(name string) ([]byte, error) {
 		return nil, fmt.Errorf("target: %w", err)
 	}
 	hashed := path.Join(path.Dir(name), fmt.Sprintf("%x.%s", []byte(t.Hashes["sha256"]), path.Base(name)))
-	data, err := os.ReadFile(filepath.Join(d.dir, "targets", filepath.FromSlash(hashed)))
+	data, err := smallfile.Read(filepath.Join(d.dir, "targets", filepath.FromSlash(hashed)), t.Length)
 	if err == nil {
 		err = t.VerifyLengthHashes(data)
 	}

@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -26,7 +25,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	typed "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
+
+// maxStaticChart limits a chart in the static directory, in bytes. Helm keeps a release, with its chart, in a Secret of 1 MiB.
+const maxStaticChart = 16 << 20
 
 // staticURL is where k3s serves the files of a server's folder static.
 const staticURL = "https://%{KUBERNETES_API}%/static/"
@@ -129,7 +133,7 @@ func newJob(ctx context.Context, o Options, chart *helmv1.HelmChart, config helm
 			return nil, fmt.Errorf("spec.chartContent: must be a chart's .tgz in base64: %w", err)
 		}
 	case isStatic:
-		j.files[archive], err = os.ReadFile(filepath.Join(o.Static, filepath.Clean("/"+path)))
+		j.files[archive], err = smallfile.Read(filepath.Join(o.Static, filepath.Clean("/"+path)), maxStaticChart)
 	case spec.Chart == "":
 		return nil, errors.New("needs spec.chart or spec.chartContent")
 	default:
