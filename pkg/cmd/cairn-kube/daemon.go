@@ -29,6 +29,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/addons/dns"
 	"github.com/cairn-os/cairn/pkg/kube/containerd"
 	"github.com/cairn-os/cairn/pkg/kube/control"
+	"github.com/cairn-os/cairn/pkg/kube/errorlog"
 	"github.com/cairn-os/cairn/pkg/kube/node"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
@@ -78,13 +79,13 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 			return err
 		}
 		o := containerd.DefaultOptions()
-		o.Console.Path = initctl.Path
+		o.Console.Path, o.Problems = initctl.Path, d.problems
 		if d.cfg.Cairn.ShareImages {
 			o.Neighbours = fmt.Sprint("http://127.0.0.1:", firewall.MirrorPort)
 		}
 		if o.Registries, err = d.cfg.Cairn.Registries.WithFile(config.K3sRegistries); err != nil {
 			log.Error("the file is not used", "error", err) // pods whose images are here must start all the same
-			d.status(err.Error())
+			d.problems.Set("registries", problem.RegistriesFileInvalid.New("file "+config.K3sRegistries, "it is not used: %s", err))
 		}
 		return containerd.Run(ctx, log, o, d.readyWhile(ctx, containerdAlive))
 	case "join":
@@ -115,6 +116,7 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 	if err != nil {
 		return err
 	}
+	errorlog.Install()
 	return control.Run(ctx, log, o, d.readyWhile(ctx, func(ctx context.Context) error { return apiserverAlive(ctx, o) }))
 }
 

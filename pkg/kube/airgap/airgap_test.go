@@ -1,39 +1,55 @@
 package airgap
 
 import (
+	"archive/tar"
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/opencontainers/go-digest"
+
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-// memory is a runtime's image store; an archive is a list of names.
+// memory is a runtime's image store.
 type memory struct {
 	images   map[string]bool // whether they are pinned
-	imported int
+	unpacked []digest.Digest
+	surveyed int // layers
+	imported int // archives, also those that failed
+	broken   bool
 }
 
 func (m *memory) Import(_ context.Context, r io.Reader) ([]string, error) {
-	data, err := io.ReadAll(r)
-	if err != nil {
+	if m.imported++; m.broken {
+		return nil, errors.New("input/output error")
+	}
+	archive := tar.NewReader(r)
+	for h := (&tar.Header{}); h.Name != "manifest.json"; {
+		var err error
+		if h, err = archive.Next(); err != nil {
+			return nil, err
+		}
+	}
+	var manifests []struct{ RepoTags []string }
+	if err := json.NewDecoder(archive).Decode(&manifests); err != nil {
 		return nil, err
 	}
-	if strings.Contains(string(data), "junk") {
-		return nil, errors.New("no archive")
+	for _, name := range manifests[0].RepoTags {
+		m.images[name] = false
 	}
-	names := strings.Fields(string(data))
-	for _, n := range names {
-		m.images[n] = false
-	}
-	if len(names) > 0 {
-		m.imported++
-	}
-	return names, nil
+	return manifests[0].RepoTags, nil
 }
 
 func (m *memory) Pin(_ context.Context, name string, keep bool) (bool, error) {
@@ -44,76 +60,141 @@ func (m *memory) Pin(_ context.Context, name string, keep bool) (bool, error) {
 	return there, nil
 }
 
+func (m *memory) Unpacked(_ context.Context, chain digest.Digest) bool {
+	m.surveyed++
+	return slices.Contains(m.unpacked, chain)
+}
+
+// machine has a directory of archives and a disk of 1 GiB.
+type machine struct {
+	*testing.T
+	*memory
+	importer *Importer
+	disk     Disk
+}
+
+func newMachine(t *testing.T) *machine {
+	all := Space{1 << 30, 65536}
+	m := &machine{T: t, memory: &memory{images: map[string]bool{}}, disk: Disk{all, all}}
+	m.importer = &Importer{
+		Images: m.memory, Disk: func() (Disk, error) { return m.disk, nil }, Dirs: []string{t.TempDir(), "/missing"},
+		State: filepath.Join(t.TempDir(), "state.json"), Log: slog.New(slog.DiscardHandler),
+	}
+	return m
+}
+
+func (m *machine) path(name string) string { return filepath.Join(m.importer.Dirs[0], name) }
+
+func (m *machine) write(name string, data []byte) {
+	m.Helper()
+	// Reproducible files have one time: content must count.
+	if err := errors.Join(os.WriteFile(m.path(name), data, 0o644), os.Chtimes(m.path(name), time.Unix(0, 0), time.Unix(0, 0))); err != nil {
+		m.Fatal(err)
+	}
+}
+
+// run wants a number of imports, and problems as "CODE FILE".
+func (m *machine) run(wantImports int, want ...string) {
+	m.Helper()
+	m.imported, m.surveyed = 0, 0
+	var got []string
+	for _, p := range m.importer.Run(m.Context()) {
+		got = append(got, fmt.Sprint(p.Code, " ", filepath.Base(p.Object)))
+	}
+	if m.imported != wantImports || !slices.Equal(got, want) {
+		m.Errorf("Run() = %q after %d imports; want %q after %d", got, m.imported, want, wantImports)
+	}
+}
+
+func named(names string) []byte {
+	return saved(strings.Fields(names), here, tarOf("bin/app", names))
+}
+
 func TestImporter(t *testing.T) {
-	dir := t.TempDir()
-	store := &memory{images: map[string]bool{}}
-	run := func(wantImports int, bad ...string) {
-		t.Helper()
-		store.imported = 0
-		im := Importer{
-			Images: store, Dirs: []string{filepath.Join(dir, "a"), filepath.Join(dir, "missing")},
-			State: filepath.Join(dir, "state.json"), Log: slog.New(slog.DiscardHandler),
-		}
-		err := im.Run(t.Context())
-		if (err != nil) != (len(bad) > 0) {
-			t.Errorf("Run = %v; want errors about %v", err, bad)
-		}
-		for _, b := range bad {
-			if err != nil && !strings.Contains(err.Error(), b) {
-				t.Errorf("Run = %v; want it to name %s", err, b)
-			}
-		}
-		if store.imported != wantImports {
-			t.Errorf("%d imports; want %d", store.imported, wantImports)
-		}
-	}
-	write := func(name, text string) {
-		t.Helper()
-		path := filepath.Join(dir, "a", name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		// Reproducible files have one time: content must count.
-		if err := os.Chtimes(path, time.Unix(0, 0), time.Unix(0, 0)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	run(0)
-	write("one.tar", "x:1")
-	write("two.tar.gz", "y:1 y:2")
-	write("three.tar.zst", "z:1")
-	write("notes.txt", "n:1")
-	run(3)
-	run(0)
-	write("one.tar", "x:2") // same size, same time
-	run(1)
-	delete(store.images, "y:2") // the kubelet made room
-	run(1)
-	write("bad.tar", "junk")
-	write("empty.tar", "")
-	run(0, "bad.tar", "empty.tar")
-	if err := os.WriteFile(filepath.Join(dir, "state.json"), []byte("{"), 0o600); err != nil {
+	m := newMachine(t)
+	m.run(0)
+	m.write("one.tar", named("x:1"))
+	m.write("two.tar.gz", named("y:1 y:2"))
+	m.write("THREE.TAR", named("z:1"))
+	m.write("._one.tar", []byte("of macOS"))
+	m.run(3)
+	m.run(0)
+	m.write("one.tar", named("x:2")) // same size, same time
+	m.run(1)
+	delete(m.images, "y:2") // the kubelet made room
+	m.run(1)
+	if err := os.WriteFile(m.importer.State, []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	run(3, "bad.tar", "empty.tar")
-	if err := os.Remove(filepath.Join(dir, "a", "one.tar")); err != nil {
+	m.run(3)
+	if err := os.Remove(m.path("one.tar")); err != nil {
 		t.Fatal(err)
 	}
-	run(0, "bad.tar", "empty.tar")
-	if store.images["x:2"] || !store.images["y:1"] {
-		t.Errorf("pinned are %v; want all but those whose archive is gone", store.images)
+	m.run(0)
+	if m.images["x:2"] || !m.images["y:1"] {
+		t.Errorf("pinned are %v; want all but those whose archive is gone", m.images)
 	}
-	write("one.tar", "x:2")
-	run(1, "bad.tar", "empty.tar")
-	if !store.images["x:2"] {
+	m.write("one.tar", named("x:2"))
+	m.write("app.zip", named("n:1"))
+	m.write("empty.tar", nil)
+	m.run(1, string(problem.ImageArchiveIgnored)+" app.zip", string(problem.ImageArchiveInvalid)+" empty.tar")
+	if !m.images["x:2"] {
 		t.Error("an image that was imported again is not pinned")
 	}
-	if _, there := store.images["n:1"]; there {
-		t.Error("a file that is no archive was imported")
+}
+
+func TestHalfCopyKeepsTheLastVersion(t *testing.T) {
+	m := newMachine(t)
+	m.write("till.tar", named("till:1"))
+	m.run(1)
+	m.write("till.tar", named("till:2")[:1000])
+	m.run(0, string(problem.ImageArchiveInvalid)+" till.tar")
+	if !m.images["till:1"] {
+		t.Error("the image of the last version is not pinned")
 	}
+	m.write("till.tar", named("till:2"))
+	m.run(1)
+	if m.images["till:1"] || !m.images["till:2"] {
+		t.Errorf("pinned are %v; want till:2", m.images)
+	}
+}
+
+func TestArchiveWaitsForRoom(t *testing.T) {
+	archive := saved([]string{"till:1"}, here, gzipped(tarOf("data", string(bytes.Repeat([]byte{0}, 20<<20)))))
+	for name, free := range map[string]Space{"bytes": {110 << 20, 65536}, "inodes": {1 << 30, 3000}} {
+		t.Run(name, func(t *testing.T) {
+			m := newMachine(t)
+			m.disk.Free = free
+			m.write("large.tar", archive)
+			m.write("pause.tar", named("pause:1"))
+			want := string(problem.ImageArchiveTooLarge) + " large.tar"
+			m.run(1, want)
+			if m.run(0, want); m.surveyed > 0 {
+				t.Error("the archive was read again, although nothing has changed")
+			}
+			m.disk.Free = m.disk.Size
+			m.run(1)
+		})
+	}
+}
+
+func TestFailedImportBacksOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMachine(t)
+		m.broken = true
+		m.write("till.tar", named("till:1"))
+		want := string(problem.ImageImportFailed) + " till.tar"
+		for _, minutes := range []time.Duration{1, 4, 16, 64, 256, 1024, 1440, 1440} {
+			m.run(1, want)
+			time.Sleep(minutes*time.Minute - time.Second)
+			m.run(0, want)
+			time.Sleep(time.Second)
+		}
+		m.run(1, want)
+		m.broken = false
+		m.write("till.tar", named("till:2"))
+		m.run(1)
+	})
 }
 
 func TestMarkOfLargeFile(t *testing.T) {

@@ -5,18 +5,23 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/leases"
+	"github.com/containerd/containerd/v2/defaults"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
-	"github.com/containerd/platforms"
+	"github.com/opencontainers/go-digest"
 )
 
 const (
 	// namespace is the one of Kubernetes' images in containerd.
 	namespace = "k8s.io"
+	// lease holds what an import writes until its images have names. It has a fixed ID, so that the next start finds it.
+	lease = "cairn-import"
 	// The labels by which containerd's CRI plugin knows its images.
 	managedLabel, managed = "io.cri-containerd.image", "managed"
 	pinnedLabel, pinned   = "io.cri-containerd.pinned", "pinned"
@@ -28,14 +33,14 @@ type Containerd struct{ Client *client.Client }
 var _ Store = Containerd{}
 
 // Import takes archives of Docker's and OCI's layout, plain or compressed with gzip or zstd, and unpacks the images for
-// this machine's architecture.
+// this machine's architecture. Only one import may run at a time.
 func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, err error) {
 	ctx = namespaces.WithNamespace(ctx, namespace)
-	ctx, release, err := c.Client.WithLease(ctx) // nothing is collected before it is named
-	if err != nil {
+	if _, err := c.Client.LeasesService().Create(ctx, leases.WithID(lease)); err != nil && !errdefs.IsAlreadyExists(err) {
 		return nil, fmt.Errorf("lease: %w", err)
 	}
-	defer func() { err = errors.Join(err, release(context.WithoutCancel(ctx))) }()
+	defer func() { err = errors.Join(err, c.Clean(context.WithoutCancel(ctx))) }()
+	ctx = leases.WithLease(ctx, lease)
 	plain, err := compression.DecompressStream(r)
 	if err != nil {
 		return nil, fmt.Errorf("decompress: %w", err)
@@ -43,18 +48,46 @@ func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, er
 	defer plain.Close()
 	imported, err := c.Client.Import(ctx, plain, client.WithImageLabels(map[string]string{managedLabel: managed}))
 	if errors.Is(err, images.ErrEmptyWalk) {
-		return nil, fmt.Errorf("it has no image for this machine; pull and save it with --platform %s", platforms.DefaultString())
+		return nil, errPlatform
 	}
 	if err != nil {
 		return nil, err
 	}
+	var failed []error
 	for _, i := range imported {
-		if err := client.NewImage(c.Client, i).Unpack(ctx, ""); err != nil {
-			return names, fmt.Errorf("unpack %s: %w", i.Name, err)
+		if err := client.NewImage(c.Client, i).Unpack(ctx, ""); err != nil { // its name would keep its blobs on the disk
+			failed = append(failed, fmt.Errorf("unpack %s: %w", i.Name, err), c.Client.ImageService().Delete(context.WithoutCancel(ctx), i.Name))
+			continue
 		}
 		names = append(names, i.Name)
 	}
-	return names, nil
+	return names, errors.Join(failed...)
+}
+
+// Clean removes what an import has written and no image holds, also after a power cut. No import may be running.
+func (c Containerd) Clean(ctx context.Context) error {
+	ctx = namespaces.WithNamespace(ctx, namespace)
+	store := c.Client.ContentStore()
+	ingests, err := store.ListStatuses(ctx)
+	for _, ingest := range ingests {
+		if strings.HasPrefix(ingest.Ref, "tar-") { // those of pulls have other names, and are resumed
+			err = errors.Join(err, store.Abort(ctx, ingest.Ref))
+		}
+	}
+	// This waits for the garbage collector, so that the next import finds the room.
+	if failed := c.Client.LeasesService().Delete(ctx, leases.Lease{ID: lease}, leases.SynchronousDelete); !errdefs.IsNotFound(failed) {
+		err = errors.Join(err, failed)
+	}
+	if err != nil {
+		return fmt.Errorf("remove the leftovers of an import: %w", err)
+	}
+	return nil
+}
+
+// Unpacked asks the default snapshotter. A layer that it does not answer for counts as missing.
+func (c Containerd) Unpacked(ctx context.Context, chain digest.Digest) bool {
+	_, err := c.Client.SnapshotService(defaults.DefaultSnapshotter).Stat(namespaces.WithNamespace(ctx, namespace), chain.String())
+	return err == nil
 }
 
 // Pin sets or removes the label by which the kubelet knows images that it must not remove.

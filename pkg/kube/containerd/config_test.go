@@ -9,6 +9,8 @@ import (
 
 	srvconfig "github.com/containerd/containerd/v2/cmd/containerd/server/config"
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -49,5 +51,17 @@ func TestPauseImage(t *testing.T) {
 	}
 	if !strings.Contains(string(data), "tag: "+PauseImage+"\n") {
 		t.Errorf("images/pause/image.yaml does not build %s", PauseImage)
+	}
+}
+
+func TestAnyPasswordIsTOML(t *testing.T) {
+	o := DefaultOptions()
+	o.Registries.Configs = map[string]config.Registry{"a.example": {Auth: config.RegistryAuth{Username: "ana", Password: "\x7f\x01\"\\\u2028\n"}}}
+	path := filepath.Join(t.TempDir(), "containerd.toml")
+	if err := os.WriteFile(path, []byte(o.config(host{})+o.registryConfig()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if err := srvconfig.LoadConfig(t.Context(), path, &srvconfig.Config{}); err != nil {
+		t.Errorf("containerd refuses it: %v", err)
 	}
 }

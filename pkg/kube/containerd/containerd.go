@@ -10,7 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/containerd/containerd/v2/client"
@@ -24,6 +24,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // importGrace is how long the import of images may delay readiness. The import continues after that.
@@ -49,6 +50,7 @@ type Options struct {
 	Registries config.Registries
 	Neighbours string         // the URL of a mirror that is asked for layers before all others; "": none
 	Console    initctl.Client // is told of archives that cannot be imported, if it has a path
+	Problems   *problem.Board
 }
 
 // PauseImage is the name of the image baked into the root file system.
@@ -118,10 +120,16 @@ func (o Options) serveReady(ctx context.Context, log *slog.Logger, ready func() 
 	}
 	defer c.Close()
 	done := make(chan struct{})
-	importer := airgap.Importer{Images: airgap.Containerd{Client: c}, Dirs: o.ImageDirs, State: o.ImageState, Log: log}
-	var last string
+	images := airgap.Containerd{Client: c}
+	importer := &airgap.Importer{
+		Images: images, Disk: func() (airgap.Disk, error) { return airgap.DiskOf(o.Root) }, Dirs: o.ImageDirs, State: o.ImageState, Log: log,
+	}
+	var last problem.List
 	go func() {
-		last = o.importImages(ctx, importer, "")
+		if err := images.Clean(ctx); err != nil {
+			log.Error("air-gap images", "error", err)
+		}
+		last = o.importImages(ctx, importer, nil)
 		close(done)
 	}()
 	select {
@@ -145,21 +153,21 @@ func (o Options) serveReady(ctx context.Context, log *slog.Logger, ready func() 
 	}
 }
 
-// importImages reports each bad file by name, unless the text is that of the last time. The node works without it.
-func (o Options) importImages(ctx context.Context, importer airgap.Importer, last string) string {
-	err := importer.Run(ctx)
-	if err == nil || ctx.Err() != nil {
-		return ""
+// importImages puts the bad files on the board, and returns them. The console gets those that are not among the last ones. The node works
+// without them.
+func (o Options) importImages(ctx context.Context, importer *airgap.Importer, last problem.List) problem.List {
+	found := importer.Run(ctx)
+	if ctx.Err() != nil {
+		return nil
 	}
-	if err.Error() != last {
-		importer.Log.Error("air-gap images", "error", err)
-		for line := range strings.SplitSeq(err.Error(), "\n") {
-			if o.Console.Path != "" { // the log has it if this fails
-				_ = o.Console.Do(ctx, initctl.Request{Verb: initctl.VerbAnnounce, Text: "images: " + line})
-			}
+	o.Problems.Set("images", found...)
+	for _, p := range found {
+		told := slices.ContainsFunc(last, func(old problem.Problem) bool { return old.Code == p.Code && old.Object == p.Object })
+		if !told && o.Console.Path != "" { // the status has it if this fails
+			_ = o.Console.Do(ctx, initctl.Request{Verb: initctl.VerbAnnounce, Text: "images: " + p.Summary()})
 		}
 	}
-	return err.Error()
+	return found
 }
 
 // connect waits until containerd serves.

@@ -1,6 +1,7 @@
 package containerd
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -20,27 +21,27 @@ const hubName, hubHost = "docker.io", "registry-1.docker.io"
 
 func (o Options) hostsDir() string { return filepath.Join(filepath.Dir(o.ConfigFile), "registries") }
 
-// quote returns a TOML string; JSON's escapes are valid there.
+// quote returns a TOML string; JSON's escapes are valid there, and TOML needs one more, for DEL.
 func quote(s string) []byte {
 	text, _ := json.Marshal(s) // cannot fail for a string
-	return text
+	return bytes.ReplaceAll(text, []byte{0x7f}, []byte(`\u007f`))
 }
 
 // registryConfig returns the part of containerd's configuration with the credentials. hosts.toml has no place for them.
 func (o Options) registryConfig() string {
 	const table = "plugins.'io.containerd.cri.v1.images'.registry"
-	text := fmt.Sprintf("\n[%s]\n  config_path = %s\n", table, quote(o.hostsDir()))
+	text := fmt.Appendf(nil, "\n[%s]\n  config_path = %s\n", table, quote(o.hostsDir()))
 	configs := maps.Clone(o.Registries.Configs)
 	if hub, ok := configs[hubName]; ok {
 		configs[hubHost] = cmp.Or(configs[hubHost], hub)
 	}
 	for _, host := range slices.Sorted(maps.Keys(configs)) {
 		if a := configs[host].Auth; a != (config.RegistryAuth{}) {
-			text += fmt.Sprintf("\n[%s.configs.%s.auth]\n  username = %s\n  password = %s\n  auth = %s\n  identitytoken = %s\n",
+			text = fmt.Appendf(text, "\n[%s.configs.%s.auth]\n  username = %s\n  password = %s\n  auth = %s\n  identitytoken = %s\n",
 				table, quote(host), quote(a.Username), quote(a.Password), quote(a.Auth), quote(a.IdentityToken))
 		}
 	}
-	return text
+	return string(text)
 }
 
 // writeHosts writes a hosts.toml for each registry; see containerd's docs/hosts.md.
@@ -73,24 +74,26 @@ func (o Options) hosts(name string) (string, error) {
 	if !ok {
 		mirror = r.Mirrors["*"]
 	}
-	text := tlsSettings(r, name) + "[host]\n"
+	text, listed := []byte(tlsSettings(r, name)+"[host]\n"), map[string]bool{o.Neighbours: true}
 	if o.Neighbours != "" {
-		text += fmt.Sprintf("[host.%s]\ncapabilities = ['pull']\n", quote(o.Neighbours))
+		text = fmt.Appendf(text, "[host.%s]\ncapabilities = ['pull']\n", quote(o.Neighbours))
 	}
+	prefixes := slices.Sorted(maps.Values(mirror.Rewrite))
 	for _, endpoint := range mirror.Endpoint {
 		u, err := config.MirrorURL(endpoint)
 		if err != nil {
 			return "", err
 		}
 		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/v2")
-		if to := slices.Sorted(maps.Values(mirror.Rewrite)); len(to) > 0 {
-			u.Path = path.Join(u.Path, strings.TrimSuffix(to[0], "$1"))
+		if len(prefixes) > 0 {
+			u.Path = path.Join(u.Path, strings.TrimSuffix(prefixes[0], "$1"))
 		}
-		if table := fmt.Sprintf("[host.%s]\n", quote(u.String())); !strings.Contains(text, table) {
-			text += table + "capabilities = ['pull', 'resolve']\noverride_path = true\n" + tlsSettings(r, u.Host)
+		if !listed[u.String()] {
+			text = fmt.Appendf(text, "[host.%s]\ncapabilities = ['pull', 'resolve']\noverride_path = true\n%s", quote(u.String()), tlsSettings(r, u.Host))
 		}
+		listed[u.String()] = true
 	}
-	return text, nil
+	return string(text), nil
 }
 
 func tlsSettings(r config.Registries, host string) (text string) {
