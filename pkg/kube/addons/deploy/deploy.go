@@ -8,7 +8,6 @@
 package deploy
 
 import (
-	"bytes"
 	"context"
 	_ "embed"
 	"errors"
@@ -25,6 +24,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/sets"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/record"
@@ -32,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/kube/addons/event"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
 
 //go:embed crd.yaml
@@ -48,7 +49,7 @@ type Manifest struct {
 	Source string // for people
 	Text   []byte // YAML or JSON documents
 
-	node    string // the server that has its file
+	node    string // the server that has its file, which is at Source and takes the place of Text
 	problem error  // why its file cannot be used
 }
 
@@ -105,10 +106,13 @@ func awaitKind(ctx context.Context, c *objects, definition *unstructured.Unstruc
 	if version == "" {
 		return nil
 	}
-	return retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool {
+	if retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool {
 		_, err := c.client(reference{APIVersion: group + "/" + version, Kind: kind})
 		return err == nil
-	})
+	}) != nil {
+		return refusal("%s: the API server does not serve its kind", referenceTo(definition))
+	}
+	return nil
 }
 
 // servedVersion returns a version that a CustomResourceDefinition serves, or "". It prefers the stored one, which needs no conversion.
@@ -160,9 +164,20 @@ type state struct {
 	Status status `json:"status"`
 }
 
+// summaryAnnotation of an Addon has its error without values; see failure. It is no field of the status, because a server of an earlier
+// release would take that out of the definition.
+const summaryAnnotation = "cairn-os.io/error"
+
+func (s *state) read(addon *unstructured.Unstructured) error {
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(addon.Object, s)
+	s.Status.Summary = addon.GetAnnotations()[summaryAnnotation]
+	return err
+}
+
 type status struct {
 	State    string    `json:"state"`
-	Error    string    `json:"error,omitempty"`
+	Error    string    `json:"error,omitempty"` // may quote values
+	Summary  string    `json:"-"`               // of Error, kept in summaryAnnotation
 	Warnings []warning `json:"warnings,omitempty"`
 	// Node is the server whose file has the error or the warnings. It takes them back when the file is gone.
 	Node    string      `json:"node,omitempty"`
@@ -196,7 +211,7 @@ func listAddons(ctx context.Context, addons dynamic.ResourceInterface) ([]stored
 	var all []storedAddon
 	for _, item := range list.Items {
 		addon := storedAddon{name: item.GetName(), resourceVersion: item.GetResourceVersion()}
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(item.Object, &addon.state); err != nil {
+		if err := addon.read(&item); err != nil {
 			return nil, fmt.Errorf("addon %s: %w", addon.name, err)
 		}
 		all = append(all, addon)
@@ -211,11 +226,19 @@ type update struct {
 	wanted   []reference
 	applied  map[types.UID]bool
 	warnings []warning
+	unusable bool // its text is at fault, whatever the cluster is like
 }
 
-// mayHave reports whether an object may be in the manifest, which need not be valid YAML.
-func (u *update) mayHave(r reference) bool {
-	return len(u.Text) == 0 || bytes.Contains(bytes.ReplaceAll(u.Text, []byte{0}, nil), []byte(r.Name)) // the zeros of UTF-16
+// text returns the manifest's text. A file is read when it is needed, so that only one is in memory at a time.
+func (u *update) text() ([]byte, error) {
+	if u.node == "" {
+		return u.Text, nil
+	}
+	text, err := smallfile.Read(u.Source, maxFile)
+	if errors.Is(err, smallfile.ErrTooLarge) {
+		err = errLargeFile
+	}
+	return text, err
 }
 
 func (u *update) warn(o reference, text string) {
@@ -229,7 +252,7 @@ func (a *Applier) load(ctx context.Context, m Manifest) (*update, error) {
 	u := &update{Manifest: m, applied: map[types.UID]bool{}}
 	stored, err := a.addons.Get(ctx, m.Name, metav1.GetOptions{})
 	if err == nil {
-		err = runtime.DefaultUnstructuredConverter.FromUnstructured(stored.Object, &u.stored)
+		err = u.stored.read(stored)
 	}
 	if err != nil && !apierrors.IsNotFound(err) {
 		return nil, fmt.Errorf("addon %s: %w", m.Name, err)
@@ -242,15 +265,16 @@ func (a *Applier) load(ctx context.Context, m Manifest) (*update, error) {
 }
 
 // Sync applies the manifests in order, and then prunes the objects that have left them. So an object may move from one to another.
-// If one fails, the others are applied. Its Addon and an Event say why it failed, and so does the error. Sync writes nothing if
-// nothing has changed.
+// If one fails, the others are applied. Its Addon says why it failed. So do an Event and the error, which quote no value. Sync writes
+// nothing if nothing has changed.
 func (a *Applier) Sync(ctx context.Context, manifests ...Manifest) error {
 	_, err := a.sync(ctx, manifests)
 	return err
 }
 
-// sync is Sync, and also returns the manifests that need no further attempt.
-func (a *Applier) sync(ctx context.Context, manifests []Manifest) (succeeded []Manifest, err error) {
+// sync is Sync, and also returns the manifests that need no further attempt until they change: those that are applied, and with their
+// problem those that cannot be parsed.
+func (a *Applier) sync(ctx context.Context, manifests []Manifest) (settled []Manifest, err error) {
 	c := a.objects()
 	var updates, failed []*update
 	for _, m := range manifests {
@@ -266,42 +290,58 @@ func (a *Applier) sync(ctx context.Context, manifests []Manifest) (succeeded []M
 		}
 		updates = append(updates, u)
 	}
+	var errs []error
+	heirs := &heirs{failed: failed}
 	for _, u := range updates {
 		if u.problem == nil {
-			u.problem = a.prune(ctx, c, u, failed)
+			u.problem = a.prune(ctx, c, u, heirs)
+		}
+		if u.problem == nil || u.unusable {
+			settled = append(settled, u.Manifest)
 		}
 		if u.problem == nil {
-			succeeded = append(succeeded, u.Manifest)
 			continue
 		}
 		if ctx.Err() != nil { // the manifest is not at fault
-			return succeeded, ctx.Err()
+			return settled, ctx.Err()
 		}
 		s := u.stored.Status
-		s.State, s.Error, s.Warnings = stateFailed, nodeevent.Cut(u.problem.Error()), u.warnings
-		err = errors.Join(err, fmt.Errorf("addon %s: %w", u.Name, u.problem), a.store(ctx, u, s))
+		s.State, s.Warnings = stateFailed, u.warnings
+		s.Error, s.Summary = nodeevent.Cut(u.problem.Error()), nodeevent.Cut(summarize(u.problem))
+		errs = append(errs, fmt.Errorf("addon %s: %s", u.Name, s.Summary))
+		if err := a.store(ctx, u, s); err != nil {
+			errs = append(errs, fmt.Errorf("write the addon %s: %s", u.Name, summarize(err)))
+		}
 	}
-	return succeeded, err
+	return settled, errors.Join(errs...)
 }
 
 func (a *Applier) apply(ctx context.Context, c *objects, u *update) error {
-	all, err := parse(u.Text)
+	text, err := u.text()
 	if err != nil {
+		u.unusable = errors.Is(err, errLargeFile)
+		return err
+	}
+	all, err := parse(text)
+	if err != nil {
+		u.unusable = true
 		return err
 	}
 	rank := map[string]int{"Namespace": -2, definitionKind: -1} // other objects need these
 	slices.SortStableFunc(all, func(x, y *unstructured.Unstructured) int { return rank[x.GetKind()] - rank[y.GetKind()] })
 	listed := slices.Clone(u.stored.Status.Objects)
+	isListed := sets.New(listed...)
 	for _, o := range all {
-		u.wanted = append(u.wanted, referenceTo(o))
-		if !slices.Contains(listed, referenceTo(o)) {
-			listed = append(listed, referenceTo(o))
+		r := referenceTo(o)
+		u.wanted = append(u.wanted, r)
+		if !isListed.Has(r) {
+			listed = append(listed, r)
+			isListed.Insert(r)
 		}
 	}
 	if len(listed) > len(u.stored.Status.Objects) {
-		stillKept := slices.DeleteFunc(slices.Clone(u.stored.Status.Kept), func(k kept) bool {
-			return slices.ContainsFunc(u.wanted, k.Object.sameAs)
-		})
+		inManifest := namedBy(all)
+		stillKept := slices.DeleteFunc(slices.Clone(u.stored.Status.Kept), func(k kept) bool { return inManifest.has(k.Object) })
 		if err := a.store(ctx, u, status{State: stateApplying, Objects: listed, Kept: stillKept}); err != nil {
 			return err
 		}
@@ -316,9 +356,11 @@ func (a *Applier) apply(ctx context.Context, c *objects, u *update) error {
 				err = awaitKind(ctx, c, o)
 			}
 		}
-		problems = append(problems, err)
+		if err != nil {
+			problems = append(problems, err)
+		}
 	}
-	return errors.Join(problems...)
+	return several(problems)
 }
 
 // store writes the Addon if it differs, and reports the outcome by Events.
@@ -346,7 +388,7 @@ func (a *Applier) store(ctx context.Context, u *update, s status) error {
 	}
 	for _, w := range s.Warnings {
 		if !slices.Contains(u.stored.Status.Warnings, w) {
-			a.events.Eventf(o, corev1.EventTypeWarning, "Warning", "%s: %s", w.Object, w.Text)
+			a.events.Eventf(o, corev1.EventTypeWarning, "Warning", "%s", w.summary())
 		}
 	}
 	u.stored = next
@@ -354,7 +396,7 @@ func (a *Applier) store(ctx context.Context, u *update, s status) error {
 	case s.State == stateApplied && len(s.Objects) > 0:
 		a.events.Eventf(o, corev1.EventTypeNormal, "AppliedManifest", "Applied %d objects (%s)", len(s.Objects), u.Source)
 	case s.State == stateFailed:
-		a.events.Eventf(o, corev1.EventTypeWarning, "ApplyManifestFailed", "%s: %s", u.Source, s.Error)
+		a.events.Eventf(o, corev1.EventTypeWarning, "ApplyManifestFailed", "%s: %s", u.Source, s.Summary)
 	}
 	return nil
 }
@@ -386,5 +428,8 @@ func (a *Applier) write(ctx context.Context, name, resourceVersion string, s sta
 	o.SetGroupVersionKind(resource.GroupVersion().WithKind("Addon"))
 	o.SetName(name)
 	o.SetResourceVersion(resourceVersion)
+	if s.Status.Summary != "" {
+		o.SetAnnotations(map[string]string{summaryAnnotation: s.Status.Summary})
+	}
 	return a.addons.Apply(ctx, name, o, applyOptions)
 }

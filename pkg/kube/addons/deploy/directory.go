@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -26,6 +27,8 @@ const (
 	firstRetry, lastRetry = 5 * time.Second, 2 * time.Minute
 	// maxName leaves room for a hash in the 253 characters of an object's name.
 	maxName = 200
+	// maxEntries bounds each look at the directory, whose links may lead anywhere.
+	maxEntries = 10_000
 )
 
 // file is a manifest's file. Its value changes when the file does.
@@ -35,12 +38,13 @@ type file struct {
 }
 
 // Follow applies the files in dir and below it until ctx ends: all at first, then those that change. As in k3s, NAME.skip hides the
-// file NAME, and deleting a file deletes no object. node is the name of this server.
+// file NAME, and deleting a file deletes no object. node is the name of this server. What the cluster refuses is tried again with a
+// backoff. A file that cannot be parsed is not parsed again until it changes.
 func (a *Applier) Follow(ctx context.Context, node, dir string, log *slog.Logger) {
-	applied, before, done := map[string]file{}, list(dir), false
+	settled, before, done := map[string]outcome{}, list(dir).files, false
 	var again time.Time
 	for pause := firstRetry; ctx.Err() == nil; _ = retry.Pause(ctx, lookInterval) {
-		now := list(dir)
+		now := list(dir).files
 		if !maps.Equal(now, before) {
 			before, again, pause, done = now, time.Time{}, firstRetry, false
 			continue
@@ -48,10 +52,10 @@ func (a *Applier) Follow(ctx context.Context, node, dir string, log *slog.Logger
 		if done || time.Now().Before(again) {
 			continue
 		}
-		maps.DeleteFunc(applied, func(path string, f file) bool { return now[path] != f })
-		succeeded, err := a.sync(ctx, read(node, now, applied))
-		for _, m := range succeeded {
-			applied[m.Source] = now[m.Source]
+		maps.DeleteFunc(settled, func(path string, o outcome) bool { return now[path] != o.file })
+		more, err := a.sync(ctx, pending(node, now, settled))
+		for _, m := range more {
+			settled[m.Source] = outcome{now[m.Source], m.problem}
 		}
 		err = errors.Join(err, a.retire(ctx, node, now))
 		if done = err == nil; !done {
@@ -61,48 +65,92 @@ func (a *Applier) Follow(ctx context.Context, node, dir string, log *slog.Logger
 	}
 }
 
-// list returns the manifests' files by path.
-func list(dir string) map[string]file {
-	files, taken := map[string]file{}, map[string]bool{}
-	walk(dir, nil, func(path string, info fs.FileInfo) {
-		if !slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(path)) {
-			return
-		}
-		// An empty file is what a power cut leaves of a copy. It must not delete objects.
-		if !info.Mode().IsRegular() || info.Size() == 0 {
-			return
-		}
-		relative := strings.TrimPrefix(path, dir)
-		name := addonName(relative)
-		if taken[name] || len(name) > maxName {
-			name = fmt.Sprintf("%.*s-%.4x", maxName, name, sha256.Sum256([]byte(relative)))
-		}
-		taken[name] = true
-		files[path] = file{name, info.Size(), info.ModTime().UnixNano()}
-	})
-	return files
+// outcome is what became of one version of a file.
+type outcome struct {
+	file
+	problem error // nil if it is applied
 }
 
-// walk visits the files below dir in the order of their names. It follows links, except those that lead back to one of the parents.
-// What cannot be listed has no files.
-func walk(dir string, parents []fs.FileInfo, visit func(path string, info fs.FileInfo)) {
-	own, err := os.Stat(dir)
-	if err != nil || slices.ContainsFunc(parents, func(p fs.FileInfo) bool { return os.SameFile(p, own) }) {
-		return
+// Ignored returns a problem for each of the first files in dir that Follow does not apply, and that nobody has hidden from it.
+func Ignored(dir string) problem.List { return list(dir).ignored }
+
+// listing is the content of a manifests directory.
+type listing struct {
+	dir     string
+	files   map[string]file // by path
+	taken   map[string]bool // the names of their Addons
+	ignored problem.List
+	entries int
+}
+
+func list(dir string) *listing {
+	l := &listing{dir: dir, files: map[string]file{}, taken: map[string]bool{}}
+	if info, err := os.Stat(dir); err == nil {
+		l.walk(dir, []fs.FileInfo{info})
 	}
-	entries, _ := os.ReadDir(dir)
+	if l.entries > maxEntries {
+		l.ignored = append(l.ignored, problem.TooManyManifests.New("directory "+dir, "it has more than %d files and directories", maxEntries))
+	}
+	return l
+}
+
+// walk adds the files below dir, the last of parents, in the order of their names. It follows links, except those that lead back to one
+// of the parents.
+func (l *listing) walk(dir string, parents []fs.FileInfo) {
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		l.ignore(problem.ManifestIgnored, dir, summarize(err))
+	}
 	for _, entry := range entries {
+		if l.entries++; l.entries > maxEntries {
+			return
+		}
 		path := filepath.Join(dir, entry.Name())
 		if _, err := os.Stat(path + ".skip"); err == nil || strings.HasPrefix(entry.Name(), ".") {
 			continue
 		}
 		switch info, err := os.Stat(path); {
 		case err != nil:
-		case info.IsDir():
-			walk(path, append(parents, own), visit)
-		default:
-			visit(path, info)
+			l.ignore(problem.ManifestIgnored, path, summarize(err))
+		case !info.IsDir():
+			l.add(path, info)
+		case !slices.ContainsFunc(parents, func(p fs.FileInfo) bool { return os.SameFile(p, info) }):
+			l.walk(path, append(parents, info))
 		}
+	}
+}
+
+func isManifest(name string) bool {
+	return slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
+}
+
+func (l *listing) add(path string, info fs.FileInfo) {
+	switch name := strings.ToLower(filepath.Base(path)); {
+	case slices.Contains([]string{".skip", ".md"}, filepath.Ext(name)):
+	case !isManifest(name) && isManifest(strings.TrimSuffix(name, ".txt")):
+		l.ignore(problem.ManifestMisnamed, path, "its name ends in .txt")
+	case !isManifest(name):
+		l.ignore(problem.ManifestIgnored, path, "its name does not end in .yaml, .yml or .json")
+	case !info.Mode().IsRegular():
+		l.ignore(problem.ManifestIgnored, path, "it is not a regular file")
+	case info.Size() == 0: // An empty file is what a power cut leaves of a copy. It must not delete objects.
+		l.ignore(problem.ManifestIgnored, path, "it is empty")
+	default:
+		relative := strings.TrimPrefix(path, l.dir)
+		addon := addonName(relative)
+		if l.taken[addon] || len(addon) > maxName {
+			addon = fmt.Sprintf("%.*s-%.4x", maxName, addon, sha256.Sum256([]byte(relative)))
+		}
+		l.taken[addon] = true
+		l.files[path] = file{addon, info.Size(), info.ModTime().UnixNano()}
+	}
+}
+
+// ignore names the first files of each code.
+func (l *listing) ignore(code problem.Code, path, why string) {
+	const most = 10
+	if others := slices.DeleteFunc(l.ignored.Codes(), func(c problem.Code) bool { return c != code }); len(others) < most {
+		l.ignored = append(l.ignored, code.New("file "+path, "not applied: %s", why))
 	}
 }
 
@@ -118,13 +166,13 @@ func addonName(relative string) string {
 	return name
 }
 
-// read returns the manifests of the files that are not applied yet, sorted by path.
-func read(node string, files, applied map[string]file) []Manifest {
+// pending returns the manifests of the files that are not applied yet, sorted by path. Those that cannot be parsed have their problem:
+// their Addons must show it, and objects may have moved to them.
+func pending(node string, files map[string]file, settled map[string]outcome) []Manifest {
 	var all []Manifest
 	for _, path := range slices.Sorted(maps.Keys(files)) {
-		if _, done := applied[path]; !done {
-			text, err := os.ReadFile(path)
-			all = append(all, Manifest{Name: files[path].addon, Source: path, Text: text, node: node, problem: err})
+		if o, known := settled[path]; !known || o.problem != nil {
+			all = append(all, Manifest{Name: files[path].addon, Source: path, node: node, problem: o.problem})
 		}
 	}
 	return all

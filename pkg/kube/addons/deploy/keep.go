@@ -237,7 +237,7 @@ func scaleProblem(now, next *unstructured.Unstructured) error {
 	if !hasClaims || keepsAllPods {
 		return nil
 	}
-	return fmt.Errorf("not applied, because it would scale down and whenScaled: Delete would delete claims; to allow that, run: %s %s=true",
+	return refusal("not applied, because it would scale down and whenScaled: Delete would delete claims; to allow that, run: %s %s=true",
 		referenceTo(now).command("annotate --overwrite"), PruneAnnotation)
 }
 

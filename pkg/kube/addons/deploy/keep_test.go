@@ -197,7 +197,7 @@ items:
 	}
 	got := map[reference]bool{}
 	for r := range want {
-		got[r] = contains(rendered, r)
+		got[r] = namedBy(rendered).has(r)
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("whether the chart has the object (-want +got):\n%s", diff)

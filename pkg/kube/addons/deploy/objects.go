@@ -16,8 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/discovery"
 	"k8s.io/client-go/dynamic"
-
-	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 )
 
 const (
@@ -28,7 +26,7 @@ const (
 
 var (
 	applyOptions   = metav1.ApplyOptions{FieldManager: "cairn-addon", Force: true}
-	errUnknownKind = errors.New("the cluster does not know this kind; check apiVersion and kind, or install its CustomResourceDefinition")
+	errUnknownKind = refusal("the cluster does not know this kind; check apiVersion and kind, or install its CustomResourceDefinition")
 )
 
 // reference names an object, as its manifest does.
@@ -53,12 +51,27 @@ func (r reference) groupKind() schema.GroupKind {
 	return schema.FromAPIVersionAndKind(r.APIVersion, r.Kind).GroupKind()
 }
 
-// sameAs reports whether a manifest that names other means r, an object in the cluster. The version does not matter.
-func (r reference) sameAs(other reference) bool {
-	clusterScoped := r.Namespace == ""
-	sameNamespace := clusterScoped || r.Namespace == other.namespaceOrDefault()
-	return sameNamespace && r.Name == other.Name && r.groupKind() == other.groupKind()
+// identity is what makes two references the same object. The version does not matter.
+type identity struct {
+	kind            schema.GroupKind
+	namespace, name string
 }
+
+// named is the objects that a manifest names.
+type named map[identity]bool
+
+func namedBy(manifest []*unstructured.Unstructured) named {
+	all := named{}
+	for _, o := range manifest {
+		r := referenceTo(o)
+		all[identity{r.groupKind(), r.namespaceOrDefault(), r.Name}] = true
+		all[identity{r.groupKind(), "", r.Name}] = true // its kind may have no namespaces
+	}
+	return all
+}
+
+// has reports whether the manifest means r, an object in the cluster.
+func (n named) has(r reference) bool { return n[identity{r.groupKind(), r.Namespace, r.Name}] }
 
 // command returns the kubectl command that does verb to the object.
 func (r reference) command(verb string) string {
@@ -116,8 +129,8 @@ func (c *objects) apply(ctx context.Context, o *unstructured.Unstructured, owner
 		o.SetAnnotations(nil) // the key may be there without a value
 	}
 	client, err := c.client(referenceTo(o))
-	if err == nil {
-		err = unstructured.SetNestedField(o.Object, owner, "metadata", "annotations", ownerAnnotation)
+	if err == nil && unstructured.SetNestedField(o.Object, owner, "metadata", "annotations", ownerAnnotation) != nil {
+		err = refusal("metadata.annotations must be keys and values")
 	}
 	if err == nil {
 		err = c.checkScale(ctx, o, applyOptions.FieldManager)
@@ -128,11 +141,8 @@ func (c *objects) apply(ctx context.Context, o *unstructured.Unstructured, owner
 	if err != nil && strings.Contains(err.Error(), "duplicate entries for key") { // the API server tells it only in words
 		now, err = createOrMerge(ctx, client, o)
 	}
-	if err != nil && podsecurity.Mentioned(err.Error()) {
-		err = fmt.Errorf("%w. %s", err, podsecurity.Advice(referenceTo(o).namespaceOrDefault()))
-	}
 	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w", o.GetKind(), o.GetName(), err)
+		return nil, about(withPodSecurityAdvice(err, referenceTo(o).namespaceOrDefault()), "%s %s", o.GetKind(), o.GetName())
 	}
 	return now, nil
 }
@@ -195,7 +205,7 @@ func (c *objects) get(ctx context.Context, r reference) (*unstructured.Unstructu
 func (c *objects) owned(ctx context.Context, r reference, addon string) (*unstructured.Unstructured, error) {
 	o, err := c.get(ctx, r)
 	if err != nil {
-		return nil, fmt.Errorf("get %s: %w", r, err)
+		return nil, about(err, "get %s", r)
 	}
 	if o == nil || o.GetDeletionTimestamp() != nil {
 		return nil, nil

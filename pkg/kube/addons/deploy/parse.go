@@ -5,7 +5,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -14,92 +13,158 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	utiljson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+// Limits of a manifest. The largest that projects publish, with all their CustomResourceDefinitions, have about 6 MiB.
+const (
+	maxFile = 16 << 20 // bytes
+	// maxDocument is more bytes than the API server takes for an object. The parsers need some 50 times the size of a document.
+	maxDocument = 4 << 20
+	maxObjects  = 10_000 // the Addon lists them, and has to fit into the store
+)
+
+var (
+	errLargeFile     = refusal("it has more than %d MiB; split it, or move it out if it is no manifest", maxFile>>20)
+	errLargeDocument = refusal("it has more than %d MiB, which no object of Kubernetes can have; split it if it is a list", maxDocument>>20)
+	errManyObjects   = refusal("the file has more than %d objects; split it", maxObjects)
+	errTwoObjects    = refusal(`more follows its object; is a line "---" missing, or is the file cut short?`)
+	errNoObject      = refusal("an object needs apiVersion, kind and metadata.name")
 )
 
 // parse returns the objects of YAML or JSON documents, and the items of those that are a list. If one document is wrong, it returns none.
 // It takes what `kubectl apply` takes: UTF-16, JSON objects in a row, and a key that is given twice inside an object, of which
-// the last counts.
+// the last counts. Its time and memory are linear to the size.
 func parse(text []byte) ([]*unstructured.Unstructured, error) {
 	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
 	if err != nil {
-		return nil, err
+		return nil, refusal("it is not valid UTF-16")
 	}
-	documents, err := split(text)
+	var p parser
+	if isJSON(text) {
+		err = p.readJSON(text)
+	} else {
+		err = p.readYAML(text)
+	}
 	if err != nil {
-		return nil, err
+		return nil, about(err, "document %d", p.documents+1)
 	}
-	var all []*unstructured.Unstructured
-	above := 0
-	for i, document := range documents {
-		var fields map[string]any
-		// With the lines above it, an error names the line of the file.
-		err := yaml.Unmarshal(append(bytes.Repeat([]byte("\n"), above), document...), &fields)
-		above += bytes.Count(document, []byte("\n")) + 1
-		if err == nil {
-			err = checkOneObject(document)
-		}
-		if err == nil && fields != nil { // nil: only comments
-			all, err = appendObjects(all, fields)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("document %d: %w", i+1, err)
-		}
-	}
-	return all, nil
+	return p.objects, nil
 }
 
-// checkOneObject refuses two objects without "---" between them. kubectl would apply the second. Here the first would also be deleted.
-func checkOneObject(document []byte) error {
+// parser collects the objects of one manifest.
+type parser struct {
+	objects   []*unstructured.Unstructured
+	documents int // that it has read
+	expanded  int // bytes of their text, with aliases written out
+}
+
+func (p *parser) add(fields map[string]any) (err error) {
+	if fields != nil { // nil: only comments
+		if p.objects, err = appendObjects(p.objects, fields); err != nil {
+			return err
+		}
+	}
+	p.documents++
+	return nil
+}
+
+// isJSON reports whether text is a row of JSON values. YAML lacks some of JSON's escapes.
+func isJSON(text []byte) bool {
+	for values := json.NewDecoder(bytes.NewReader(text)); ; {
+		if err := values.Decode(&json.RawMessage{}); err != nil {
+			return errors.Is(err, io.EOF)
+		}
+	}
+}
+
+func (p *parser) readJSON(text []byte) error {
+	for values := json.NewDecoder(bytes.NewReader(text)); values.More(); {
+		var document json.RawMessage
+		if err := values.Decode(&document); err != nil {
+			return err
+		}
+		if len(document) > maxDocument {
+			return errLargeDocument
+		}
+		var fields map[string]any
+		if utiljson.Unmarshal(document, &fields) != nil {
+			return errNoObject
+		}
+		if err := p.add(fields); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *parser) readYAML(text []byte) error {
+	// YAML also ends a line at a CR alone. The reader of documents does not, and would leave them together.
+	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+	documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
+	for above := 0; ; {
+		document, err := documents.Read()
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if err := p.checkYAML(document); err != nil {
+			return err
+		}
+		var fields map[string]any
+		if yaml.Unmarshal(document, &fields) != nil {
+			// With the lines above it, the error names the line of the file.
+			return yaml.Unmarshal(append(bytes.Repeat([]byte("\n"), above), document...), &fields)
+		}
+		if err := p.add(fields); err != nil {
+			return err
+		}
+		above += bytes.Count(document, []byte("\n")) + 1
+	}
+}
+
+// checkYAML refuses a document that is too large, and two objects without "---" between them. kubectl would apply one of them. Here
+// the other would also be deleted.
+func (p *parser) checkYAML(document []byte) error {
+	if len(document) > maxDocument {
+		return errLargeDocument
+	}
 	var root yamlv3.Node
-	if yamlv3.Unmarshal(document, &root) != nil || len(root.Content) == 0 || root.Content[0].Kind != yamlv3.MappingNode {
-		return nil // the other parser has had its say
+	nodes := yamlv3.NewDecoder(bytes.NewReader(document))
+	if nodes.Decode(&root) != nil || len(root.Content) == 0 {
+		return nil // the other parser has its say
+	}
+	if !errors.Is(nodes.Decode(&yamlv3.Node{}), io.EOF) {
+		return errTwoObjects
+	}
+	size := expandedSize(&root, map[*yamlv3.Node]int{})
+	if p.expanded += size; size > maxDocument || p.expanded > maxFile {
+		return refusal("it is too large when its aliases (*name) are written out")
 	}
 	seen := map[string]bool{}
 	for pair := range slices.Chunk(root.Content[0].Content, 2) {
 		key := pair[0].Value
-		if seen[key] {
-			return fmt.Errorf(`the key %s is there twice; is a line "---" missing between two objects?`, key)
+		if seen[key] && root.Content[0].Kind == yamlv3.MappingNode {
+			return refusal(`the key %s is there twice; is a line "---" missing between two objects?`, leadingField.FindString(key))
 		}
 		seen[key] = true
 	}
 	return nil
 }
 
-// split returns the documents of a text.
-func split(text []byte) ([][]byte, error) {
-	if documents, ok := splitJSON(text); ok {
-		return documents, nil
+// expandedSize returns about how many bytes n has without aliases, or a little more than maxDocument. anchors has the sizes of
+// the nodes that came before.
+func expandedSize(n *yamlv3.Node, anchors map[*yamlv3.Node]int) int {
+	size := 1 + len(n.Value) + anchors[n.Alias]
+	for _, child := range n.Content {
+		size = min(size+expandedSize(child, anchors), maxDocument+1)
 	}
-	var documents [][]byte
-	reader := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
-	for {
-		document, err := reader.Read()
-		if errors.Is(err, io.EOF) {
-			return documents, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("document %d: %w", len(documents)+1, err)
-		}
-		documents = append(documents, document)
+	if n.Anchor != "" {
+		anchors[n] = size
 	}
-}
-
-// splitJSON returns false if text is not a row of JSON values. It encodes them anew, because YAML lacks some of JSON's escapes.
-func splitJSON(text []byte) (documents [][]byte, ok bool) {
-	values := json.NewDecoder(bytes.NewReader(text))
-	values.UseNumber()
-	for {
-		var value any
-		if err := values.Decode(&value); err != nil {
-			return documents, errors.Is(err, io.EOF)
-		}
-		document, err := json.Marshal(value)
-		if err != nil {
-			return nil, false
-		}
-		documents = append(documents, document)
-	}
+	return size
 }
 
 // appendObjects appends an object, or the items of a list.
@@ -108,7 +173,10 @@ func appendObjects(all []*unstructured.Unstructured, fields map[string]any) ([]*
 	items, isList := fields["items"].([]any)
 	if !isList && o.GetKind() != "List" {
 		if o.GetAPIVersion() == "" || o.GetKind() == "" || o.GetName() == "" {
-			return nil, errors.New("an object needs apiVersion, kind and metadata.name")
+			return nil, errNoObject
+		}
+		if len(all) == maxObjects {
+			return nil, errManyObjects
 		}
 		return append(all, o), nil
 	}

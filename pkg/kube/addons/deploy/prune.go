@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/sets"
 
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -33,17 +35,38 @@ func lists(all []kept, r reference) bool {
 	return slices.ContainsFunc(all, func(k kept) bool { return k.Object == r })
 }
 
+// heirs are the manifests that have failed in a Sync. An object may have moved to one of them.
+type heirs struct {
+	failed []*update
+	texts  [][]byte // of the first ones, once they were needed
+}
+
+// of returns the name of a manifest that may have an object, or "". Its text need not be valid YAML. One that cannot be read may have any.
+func (h *heirs) of(r reference) string {
+	for i, u := range h.failed {
+		if i == len(h.texts) {
+			text, _ := u.text()
+			h.texts = append(h.texts, bytes.ReplaceAll(text, []byte{0}, nil)) // the zeros of UTF-16
+		}
+		if len(h.texts[i]) == 0 || bytes.Contains(h.texts[i], []byte(r.Name)) {
+			return u.Name
+		}
+	}
+	return ""
+}
+
 // prune deletes the objects that have left a manifest, except those that hold data. It deletes none that may have moved to one
 // of the failed manifests. It decides anew about those that it kept before.
-func (a *Applier) prune(ctx context.Context, c *objects, u *update, failed []*update) error {
+func (a *Applier) prune(ctx context.Context, c *objects, u *update, heirs *heirs) error {
 	var candidates []reference
 	for _, k := range slices.Backward(u.stored.Status.Kept) {
 		candidates = append(candidates, k.Object)
 	}
 	candidates = append(candidates, u.stored.Status.Objects...)
 	next := status{State: stateApplied, Objects: u.wanted, Warnings: u.warnings}
+	wanted := sets.New(u.wanted...)
 	for _, r := range slices.Backward(candidates) {
-		if slices.Contains(u.wanted, r) {
+		if wanted.Has(r) {
 			continue
 		}
 		o, err := c.owned(ctx, r, u.Name)
@@ -54,22 +77,22 @@ func (a *Applier) prune(ctx context.Context, c *objects, u *update, failed []*up
 			continue
 		}
 		reason, err := c.whyKeep(ctx, o)
-		heir := slices.IndexFunc(failed, func(other *update) bool { return other.mayHave(r) })
+		heir := heirs.of(r)
 		switch {
 		case err != nil:
-			return fmt.Errorf("%s is not deleted, because it may hold data: %w", r, err)
+			return about(err, "%s is not deleted, because it may hold data", r)
 		case reason != "":
 			if !lists(next.Kept, referenceTo(o)) {
 				next.Kept = append(next.Kept, keep(o, reason))
 			}
 			if err := c.disown(ctx, o); err != nil {
-				return fmt.Errorf("give up the fields of %s: %w", r, err)
+				return about(err, "give up the fields of %s", r)
 			}
-		case heir >= 0:
-			return fmt.Errorf("%s is not deleted while the addon %s fails, because it may have moved there", r, failed[heir].Name)
+		case heir != "":
+			return refusal("%s is not deleted while the addon %s fails, because it may have moved there", r, heir)
 		default:
 			if err := c.remove(ctx, o); err != nil {
-				return fmt.Errorf("delete %s: %w", r, err)
+				return about(err, "delete %s", r)
 			}
 		}
 	}

@@ -49,7 +49,8 @@ func (a *Applier) Guard(ctx context.Context, up Upgrade) error {
 	if err := c.checkUpgrade(ctx, wanted, hooks); err != nil {
 		return err
 	}
-	dropped := slices.DeleteFunc(old, func(o *unstructured.Unstructured) bool { return contains(wanted, referenceTo(o)) })
+	inChart := namedBy(wanted)
+	dropped := slices.DeleteFunc(old, func(o *unstructured.Unstructured) bool { return inChart.has(referenceTo(o)) })
 	holders, err := c.toKeep(ctx, dropped)
 	if err != nil {
 		return err
@@ -63,7 +64,7 @@ func (a *Applier) Guard(ctx context.Context, up Upgrade) error {
 	}
 	next := status{State: stateApplied}
 	for _, k := range u.stored.Status.Kept {
-		if !contains(wanted, k.Object) {
+		if !inChart.has(k.Object) {
 			next.Kept = append(next.Kept, k)
 		} else if err := c.annotate(ctx, k.Object, nil); err != nil { // it is back in the chart
 			return err
@@ -150,11 +151,6 @@ func (c *objects) annotate(ctx context.Context, r reference, annotations map[str
 		return fmt.Errorf("annotate %s: %w", r, err)
 	}
 	return nil
-}
-
-// contains reports whether a chart has the object r.
-func contains(rendered []*unstructured.Unstructured, r reference) bool {
-	return slices.ContainsFunc(rendered, func(o *unstructured.Unstructured) bool { return r.sameAs(referenceTo(o)) })
 }
 
 // parseRendered returns the named objects of a release's manifest, by default in namespace. Unlike parse it takes whatever Helm takes,
