@@ -20,18 +20,24 @@ import (
 
 func withBoard(c *Config) { c.Problems = new(problem.Board) }
 
-// shows waits until the node's Board has the codes, and returns its problems. Without codes it waits until there is no error.
-func (n *testNode) shows(t *testing.T, codes ...problem.Code) problem.List {
+// eventually waits until something is true of the node.
+func (n *testNode) eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(formLimit); ; time.Sleep(50 * time.Millisecond) {
-		got := n.config.Problems.List()
-		if got.Has(codes...) || len(codes) == 0 && len(got.Of(problem.Error)) == 0 {
-			return got
-		}
+	for deadline := time.Now().Add(formLimit); !ok(); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("%s has the problems %v; want %v", n.name, got, codes)
+			t.Fatalf("%s: want that %s; its problems are %v", n.name, what, n.config.Problems.List())
 		}
 	}
+}
+
+// shows waits until the node's Board has the codes, and returns its problems. Without codes it waits until there is no error.
+func (n *testNode) shows(t *testing.T, codes ...problem.Code) (got problem.List) {
+	t.Helper()
+	n.eventually(t, fmt.Sprint("it shows ", codes), func() bool {
+		got = n.config.Problems.List()
+		return got.Has(codes...) || len(codes) == 0 && len(got.Of(problem.Error)) == 0
+	})
+	return got
 }
 
 func TestStoreProblems(t *testing.T) {
@@ -77,15 +83,10 @@ func TestSmallestServerSetsQuota(t *testing.T) {
 		c.add(withBoard, func(o *Config) { o.Memory = memory })
 	}
 	c.roles(c.nodes[0], "n1 voter", "n2 voter", "n3 voter")
-	for deadline := time.Now().Add(formLimit); ; time.Sleep(50 * time.Millisecond) {
+	c.nodes[1].eventually(t, "the quota is the 32 MiB of n3", func() bool {
 		s, err := c.status(c.nodes[1])
-		if err == nil && s.Usage != nil && s.Usage.Quota == 32<<20 && s.Usage.QuotaOf == "n3" {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("usage %+v, %v; want the 32 MiB of n3", s.Usage, err)
-		}
-	}
+		return err == nil && s.Usage != nil && s.Usage.Quota == 32<<20 && s.Usage.QuotaOf == "n3"
+	})
 	client := c.client(t, c.nodes[1])
 	key, value := func(i int) string { return fmt.Sprint("/registry/configmaps/shop/", i) }, strings.Repeat("x", 1<<20)
 	for i := range 32 {

@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/store/space"
 )
@@ -146,4 +148,42 @@ func TestStartAfterPowerCutOnFullDisk(t *testing.T) {
 	c.start(n)
 	wantKeys(t, c.client(t, n), map[string]int{"/t/": 20})
 	putKeys(t, c.client(t, n), "/registry/masterleases/", 5)
+}
+
+// TestAllDisksFull starts three voters whose disks were filled while they were off, reserves for running included.
+func TestAllDisksFull(t *testing.T) {
+	lane.Long(t, 1, lane.Unit)
+	if os.Getuid() != 0 {
+		t.Skip("needs root to mount a small disk")
+	}
+	c := newTestCluster(t)
+	for range 3 {
+		c.add(withBoard, func(o *Config) { mountSmall(t, o.Dir, 2<<30) })
+	}
+	c.roles(c.nodes[0], "n1 voter", "n2 voter", "n3 voter")
+	putKeys(t, c.client(t, c.nodes[0]), "/t/", 20)
+	for _, n := range c.nodes {
+		n.eventually(t, "it knows that others vote", func() bool {
+			who, err := newNode(n.config).space.standing()
+			return err == nil && who == oneOfSeveral
+		})
+	}
+	for _, n := range c.nodes {
+		c.halt(n)
+		if err := os.Remove(filepath.Join(n.config.Dir, reserveFile)); err != nil {
+			t.Fatal(err)
+		}
+		takeSpace(t, n.config.Dir)
+	}
+	var starts sync.WaitGroup
+	for _, n := range c.nodes {
+		starts.Go(func() { c.start(n) })
+	}
+	starts.Wait()
+	client := c.client(t, c.leader())
+	wantKeys(t, client, map[string]int{"/t/": 20})
+	putKeys(t, client, "/registry/masterleases/", 5)
+	for _, n := range c.nodes {
+		n.shows(t, problem.StoreDiskFull)
+	}
 }
