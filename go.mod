@@ -420,7 +420,7 @@ require (
 	k8s.io/cli-runtime v0.37.3 // indirect
 	k8s.io/cloud-provider v0.37.3 // indirect
 	k8s.io/cluster-bootstrap v0.0.0 // indirect
-	k8s.io/component-helpers v0.37.3 // indirect
+	k8s.io/component-helpers v0.37.3
 	k8s.io/controller-manager v0.37.3 // indirect
 	k8s.io/cri-api v0.37.3
 	k8s.io/cri-client v0.37.0 // indirect

@@ -132,6 +132,8 @@ var formats = []format{
 
 			{"format", "pkg/upgrade/migrate/objects", "Annotation formatMap formatKey"},
 			{"conditions", "pkg/boot/status", "UnhealthyCondition"},
+			{"problems", "pkg/boot/status", "ProblemsAnnotation"},
+			{"problems", "pkg/problem", "Problem"},
 			{"conditions", "pkg/upgrade", "ConditionType"},
 			{"tokens-and-nodes", "pkg/cluster/join", "TokenPrefix NodePrefix key[A-Z]*"},
 			{"former-name", "pkg/cluster/join", "FormerName"},
@@ -154,7 +156,7 @@ var notFormats = map[string]string{
 		pkg/boot/drivers.Loss pkg/boot/firmware.Card pkg/boot/initctl.* pkg/boot/install.Disk pkg/boot/status.*
 		pkg/cluster/volumes.Answer pkg/cluster/volumes.Directory pkg/cluster/volumes.Request pkg/cmd/cairnctl.*
 		pkg/config.Setting.MarshalJSON pkg/config/change.Plan pkg/kube/controlapi.* pkg/linux/loadavg.Load pkg/linux/socketapi.*
-		pkg/machine/machineapi.* pkg/problem.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored
+		pkg/machine/machineapi.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored
 		pkg/upgrade.*Plan pkg/upgrade.Progress pkg/upgrade.Request pkg/upgrade.Status
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, LUKS or Tang defines it": `

@@ -37,5 +37,5 @@ func TestNativeApply(t *testing.T) {
 	answers(t, m, apply(own, ""), `- cairn.labels.store = 7`)
 	shows(t, m, "kubectl get nodes -l '!store'", `native-7 +Ready`)
 	showsError(t, m, "cat /etc/environment", `No such file`)
-	showsStatus(t, m, `^Healthy`)
+	showsHealthy(t, m)
 }

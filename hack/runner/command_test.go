@@ -2,15 +2,20 @@ package runner
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/crypto/ssh"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // These functions run command lines for all tests. Each says whether the line must succeed or fail, and any command of the line
@@ -177,12 +182,56 @@ func showsError(t *testing.T, h host, query, pattern string) string {
 	return out
 }
 
-// showsStatus waits until "cairnctl status" prints a pattern.
+// showsStatus waits until "cairnctl status --verbose" prints a pattern. It is for facts: showsProblem finds problems.
 func showsStatus(t *testing.T, h host, pattern string) string {
 	t.Helper()
-	out, err := verdict(pattern).await(within(t, patience(h)), h, "cairnctl status")
+	out, err := verdict(pattern).await(within(t, patience(h)), h, "cairnctl status --verbose")
 	must(t, err)
 	return out
+}
+
+// showsHealthy waits until the status has no error, and returns its warnings and notices.
+func showsHealthy(t *testing.T, h host) problem.List {
+	t.Helper()
+	return awaitProblems(t, h, "cairnctl", func(all problem.List) error {
+		return unless(len(all.Of(problem.Error)) == 0, "want no error, but there are %v", all)
+	})
+}
+
+// showsProblem waits until the status has a problem with a code, and returns it. The patterns are for what the problem must name, such as
+// its object or the command of its remedy.
+func showsProblem(t *testing.T, h host, code problem.Code, naming ...string) problem.Problem {
+	t.Helper()
+	return showsProblemBy(t, h, "cairnctl", code, naming...)
+}
+
+// showsProblemBy is showsProblem for a cairnctl with further flags, such as --node.
+func showsProblemBy(t *testing.T, h host, cairnctl string, code problem.Code, naming ...string) problem.Problem {
+	t.Helper()
+	wanted := func(p problem.Problem) bool {
+		return p.Code == code && !slices.ContainsFunc(naming, func(pattern string) bool { return !regexp.MustCompile(pattern).MatchString(p.String()) })
+	}
+	return awaitProblems(t, h, cairnctl, func(all problem.List) error {
+		return unless(slices.ContainsFunc(all, wanted), "want %s naming %q, but there are %v: %v", code, naming, all.Codes(), all)
+	}).Where(wanted)[0]
+}
+
+// awaitProblems waits until the problems of a status are as wanted. Its summary and its exit code must agree with them.
+func awaitProblems(t *testing.T, h host, cairnctl string, want func(problem.List) error) problem.List {
+	t.Helper()
+	var st status.Status
+	_, err := expectation(func(o outcome) error {
+		st = status.Status{}
+		if err := json.Unmarshal([]byte(o.text), &st); err != nil || st.Verdict == nil {
+			return fmt.Errorf("no status: %s", o)
+		}
+		if healthy := len(st.Problems.Of(problem.Error)) == 0; healthy != st.Verdict.Healthy || healthy != (o.code == 0) {
+			return fmt.Errorf("the problems, the summary and the exit code disagree: %s", o)
+		}
+		return want(st.Problems)
+	}).await(within(t, patience(h)), h, cairnctl+" status --output json")
+	must(t, err)
+	return st.Problems
 }
 
 // inPod returns the command line that runs a script in a pod.

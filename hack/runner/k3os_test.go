@@ -157,7 +157,7 @@ func TestVMConfig(t *testing.T) {
 		reseed(t, m, "config.yaml.txt", k3osFile(t, "12")+"ssh_authorized_keys: ["+served(t, m.publicKey)+"]\n")
 		power(t, m)
 		expect(t, m, `joins no cluster`, `config.yaml.txt:4: k3os.dns_nameservers`, `--flannel-backend`, `keys fetched: 1`)
-		showsStatus(t, m, `(?s)joins no cluster.*server-1.*\nNode +none: `)
+		showsStatus(t, m, `(?s)ConfigUnusable.*server-1.*\nNode +none: `)
 		fails(t, m, "cairnctl config check", `write --cluster-init`)
 		answers(t, m, "find /var/lib/cairn -path '*/cairn/store/*' | wc -l", `^0$`)
 		// As the manual says.

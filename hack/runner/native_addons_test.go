@@ -35,6 +35,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/pkg/build/cache"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // addonShop is a server and an agent with both address families. The shop's pod is on the agent.
@@ -248,7 +249,7 @@ func (s *addonShop) testLoadBalancer(t *testing.T) {
 	shows(t, s.server, "kubectl get service local", ` 10\.88\.0\.82 `)
 	serves(t, "10.88.0.82:81")
 	shows(t, s.server, "kubectl logs deploy/shop --tail 1", `10\.88\.0\.1\]`)
-	showsStatus(t, s.server, "^Unhealthy: .*Service default/ssh: Not published")
+	showsProblem(t, s.server, problem.ServiceNotPublished, "Service default/ssh")
 	does(t, s.server, "kubectl delete service ssh twin")
 }
 
@@ -292,7 +293,7 @@ func (s *addonShop) testRestarts(t *testing.T) {
 		nslookup -type=a -retry=1 shop.default.svc.cluster.local >/dev/null && echo answered || echo lost; usleep 5000; done) >/data/queries 2>&1 &`))
 	does(t, s.agent, "cairnctl restart node")
 	does(t, s.server, "cairnctl restart control")
-	showsStatus(t, s.server, "^Healthy")
+	showsHealthy(t, s.server)
 	s.restartServer(t, "")
 	out := does(t, s.agent, "cd /var/lib/cairn/storage/*_default_sales && touch stop && sort queries | uniq -c")
 	if t.Log(out); strings.Contains(out, "lost") || !strings.Contains(out, "answered") {
@@ -318,7 +319,7 @@ func (s *addonShop) restartServer(t *testing.T, disable string) {
 	does(t, s.server, "cat > /var/lib/cairn/config.d/off.yaml", "cairn: {cluster: {disable: ["+disable+"]}}")
 	s.kill("hub")
 	s.server = s.mustStart(s.specs["hub"])
-	showsStatus(t, s.server, "^Healthy")
+	showsHealthy(t, s.server)
 }
 
 // maySwitch declares the restarts by which the machines follow a switch of add-ons.
@@ -338,7 +339,7 @@ func (s *addonShop) testSwitching(t *testing.T) {
 	shows(t, s.server, "kubectl get service shop", "<pending>")
 	for _, m := range []*Native{s.server, s.agent} {
 		shows(t, m, "{ ps; ip address; nft list tables; }"+countLines("cairn-kube [d]ns|10[.]43.0.10|cairn-[d]ns|cairn-[p]olicies"), "^0$")
-		showsStatus(t, m, "^Healthy")
+		showsHealthy(t, m)
 	}
 	s.restartServer(t, "")
 	serves(t, "10.88.0.81:8080")

@@ -28,6 +28,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/child"
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const watchedURL = "https://10.88.0.201:6443"
@@ -54,7 +55,7 @@ func TestNativeAlerts(t *testing.T) {
 	s.headOffice = s.startHeadOffice(t, prometheus)
 	office := s.machine("office")
 	for _, name := range []string{"office", "till"} {
-		showsStatus(t, s.machine(name), "^Healthy")
+		showsHealthy(t, s.machine(name))
 	}
 	fakeCard(t, office, "echo 0x03 0x09 > life_time; echo 0x02 > pre_eol_info")
 	fakeCard(t, s.machine("till"), "true")
@@ -200,7 +201,7 @@ func (s watchedShop) testValues(t *testing.T) {
 	} {
 		s.sees(t, "max by (device, name, node) ("+metric+")", want...)
 	}
-	showsStatus(t, s.machine("office"), "(?m)^Wear +mmcblk0 has used 80% of its rated life, and most of its spare blocks: replace it$")
+	showsProblem(t, s.machine("office"), problem.DiskWornOut, "mmcblk0.* 80%")
 	for _, c := range []struct{ node, name, kind, file string }{
 		{"office", pki.ServerCA, "ca", pki.CertFile("/var/lib/cairn/server/tls", pki.ServerCA)},
 		{"till", pki.KubeletClient, "leaf", pki.PairFile("/var/lib/cairn/node/tls", pki.KubeletClient)},

@@ -19,6 +19,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // chartShop is one server that gets other people's charts and manifests.
@@ -50,13 +51,14 @@ func TestNativeCharts(t *testing.T) {
 
 func (s chartShop) healthy(t *testing.T) {
 	t.Helper()
-	shows(t, s, "cairnctl cluster status >/dev/null; cairnctl status"+countLines("WORKLOADS"), "^0$")
+	showsHealthy(t, s)
+	shows(t, s, "cairnctl cluster status"+countLines("WORKLOADS"), "^0$")
 }
 
-// unhealthy waits until the verdict matches, and both commands exit with 1.
-func (s chartShop) unhealthy(t *testing.T, verdict string) {
+// unhealthy waits until there is a problem, and both commands exit with 1.
+func (s chartShop) unhealthy(t *testing.T, code problem.Code, naming string) {
 	t.Helper()
-	showsStatus(t, s, "^Unhealthy: "+verdict)
+	showsProblem(t, s, code, naming)
 	showsError(t, s, "cairnctl cluster status", "exit 1$")
 }
 
@@ -83,7 +85,7 @@ func (s chartShop) testWaiting(t *testing.T) {
 	shows(t, s, word("healthy"), "^bread$")
 	t.Logf("installed behind two waiting charts after %.0f s", time.Since(begin).Seconds())
 	shows(t, s, condition("a-stuck", "Waiting"), "waits for the hook Job default/a-stuck-hook: the node hub lacks the image cairn.local/missing:1")
-	showsStatus(t, s, "HelmChart default/b-stuck: Helm waits for the hook")
+	showsProblem(t, s, problem.ChartWaiting, "HelmChart default/b-stuck: .*hook")
 	t.Log("a waiting Helm:", does(t, s, "grep -h RssAnon /proc/$(ps | awk '/[h]elm upgrade/ && !n++ {print $1}')/status"))
 	does(t, s, "kubectl apply -f -", s.chart("a-stuck", "set: {word: mended}"))
 	shows(t, s, word("a-stuck"), "^mended$")
@@ -98,9 +100,9 @@ func (s chartShop) testPodSecurity(t *testing.T) {
   metadata: {labels: {app: agent}}, spec: {terminationGracePeriodSeconds: 1, hostPID: true, containers: [{name: c, image: "cairn.local/hello:1"}]}}}}`
 	does(t, s, "kubectl apply -f -", s.chart("fluent", "targetNamespace: logs, createNamespace: true, set: {hostPath: 'true'}"))
 	shows(t, s, condition("fluent", "Warning"), "^would violate PodSecurity.*hostPath")
-	s.unhealthy(t, "DaemonSet logs/fluent: its pods are refused: violates PodSecurity.*`"+label+"`")
+	s.unhealthy(t, problem.PodRefused, "DaemonSet logs/fluent: .*violates PodSecurity.*`"+label+"`")
 	does(t, s, "cat > "+manifests+"agent.yaml", deployment)
-	showsStatus(t, s, "Addon agent: Deployment logs/agent: would violate PodSecurity.*"+label)
+	showsProblem(t, s, problem.ManifestWarning, "Addon agent: Deployment logs/agent: .*"+label)
 	shows(t, s, "kubectl -n logs events --for daemonset/fluent", `\(x\d+ over`) // by now its controller pauses for long
 	does(t, s, label)
 	shows(t, s, "kubectl -n logs get daemonset fluent -o jsonpath={.metadata.annotations}", "namespace-version")
@@ -115,7 +117,7 @@ func (s chartShop) testPodSecurity(t *testing.T) {
 func (s chartShop) testMissingImage(t *testing.T) {
 	does(t, s, "kubectl create ingress web --rule 'shop.test/*=web:8080'")
 	why := "Pod kube-system/traefik-.*: the node hub lacks the image docker.io/library/traefik:" + traefikTag(t) + ".* /var/lib/cairn/images on hub"
-	s.unhealthy(t, why)
+	s.unhealthy(t, problem.ImageMissing, why)
 	shows(t, s, "kubectl events --for ingress/web", "NotServed .*"+why)
 	// It is no reason to roll back or to restart.
 	lacks(t, showsStatus(t, s, "^Unhealthy"), `(?m)^Health +[^a ]`)
@@ -136,9 +138,9 @@ func (s chartShop) testClaimsAndAPIs(t *testing.T) {
 		fmt.Sprintf(claim, "longhorn", "accessModes: [ReadWriteOnce], storageClassName: longhorn"), fmt.Sprintf(pod, "longhorn"),
 		`{apiVersion: apiregistration.k8s.io/v1, kind: APIService, metadata: {name: v1.shop.test}, spec: {group: shop.test, version: v1,
   groupPriorityMinimum: 100, versionPriority: 1, insecureSkipTLSVerify: true, service: {namespace: default, name: gone}}}`)
-	showsStatus(t, s, "Pod default/shared: its claim shared gets no volume: .*cannot be ReadWriteMany")
-	showsStatus(t, s, `Pod default/longhorn: its claim longhorn gets no volume: .*"longhorn" not found`)
-	showsStatus(t, s, "APIService v1.shop.test: it is not available: .*gone")
+	showsProblem(t, s, problem.ClaimUnbound, "Pod default/shared: .*ReadWriteMany")
+	showsProblem(t, s, problem.ClaimUnbound, `Pod default/longhorn: .*"longhorn" not found`)
+	showsProblem(t, s, problem.APIServiceDown, "APIService v1.shop.test: .*default/gone")
 	does(t, s, "kubectl delete apiservice v1.shop.test && kubectl delete pod,pvc shared longhorn")
 	s.healthy(t)
 }
@@ -151,8 +153,8 @@ func (s chartShop) testManifests(t *testing.T) {
 	does(t, s, "cat > "+manifests+"bad.yaml", "kind: [")
 	const values = "kubectl get deployments -l a=two -o jsonpath={..env[1].value}"
 	shows(t, s, values, "^two two$")
-	s.unhealthy(t, "Addon bad: document 1: .*Fix or delete /var/lib/cairn/server/manifests/bad.yaml on hub")
-	showsStatus(t, s, `Addon git-db-app: Deployment db: .*hides previous definition of "A"`)
+	s.unhealthy(t, problem.ManifestFailed, "Addon bad: document 1: .*Fix or delete /var/lib/cairn/server/manifests/bad.yaml on hub")
+	showsProblem(t, s, problem.ManifestWarning, "Addon git-db-app: Deployment db: .*hides previous definition")
 	does(t, s, "cat > /data/git/db/app.yaml", fmt.Sprintf(twice, "db", "three"))
 	does(t, s, "echo '# nothing' > /data/git/web/app.yaml")
 	shows(t, s, values, "^three$") // also while bad.yaml fails
@@ -217,7 +219,7 @@ func (s chartShop) testRepositories(t *testing.T) {
 	shows(t, s, word("inside"), "^inside$")
 	shows(t, s, condition("inside", "Warning"), "spec.jobImage has no effect")
 	shows(t, s, condition("untrusted", "Failed"), "unknown authority")
-	s.unhealthy(t, "2 workloads fail, first HelmChart default/repo: .*401 Unauthorized")
+	s.unhealthy(t, problem.ChartFailed, "HelmChart default/repo: .*401 Unauthorized")
 	does(t, s, `kubectl patch secret login -p '{"stringData": {"password": "se,cret"}}' && kubectl patch helmchart oci --type merge -p '{"spec": {"set": {"word": "again"}}}'`)
 	shows(t, s, word("repo"), "^repo$")
 	shows(t, s, word("oci"), "^again$")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -170,7 +171,7 @@ func testRefusals(t *testing.T, f *fleet) {
 			l, _, err := strangers[i].Console().Wait(ctx, regexp.MustCompile(`supervise: join: .*`+tt.want), 0)
 			must(t, err)
 			t.Logf("console: %s", l.Text)
-			showsStatus(t, strangers[i], "^Unhealthy.*"+tt.want)
+			showsProblem(t, strangers[i], problem.ProcessStarting, "^process join: .*"+tt.want)
 			fails(t, strangers[i], "ls /var/lib/cairn/node/membership.json", "No such file")
 		})
 	}

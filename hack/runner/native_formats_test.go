@@ -123,7 +123,7 @@ func wantSampleData(t *testing.T, m Machine) {
 	t.Helper()
 	shows(t, m, "kubectl get secret s -o go-template='{{.data.p | base64decode}}'", `^hunter2$`)
 	shows(t, m, inPod("v", "cat /d/sales"), `^sale-1$`)
-	showsStatus(t, m, "Healthy")
+	showsHealthy(t, m)
 }
 
 // publicX returns a coordinate of a key's public half, as a JSON Web Key has it.

@@ -14,6 +14,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // movedShop is three servers and an agent that take their addresses from a router. The application runs on the agent.
@@ -118,7 +119,7 @@ func (s *movedShop) works(t *testing.T, since time.Time) {
 	}
 	t.Logf("all machines serve the application after %.0f s", time.Since(since).Seconds())
 	for _, spec := range s.all {
-		showsStatus(t, s.machine(spec.name), "^Healthy")
+		showsHealthy(t, s.machine(spec.name))
 	}
 	shows(t, s.machine("hub"), inPod("deploy/web", "nslookup -type=a printer.example.com."), fmt.Sprintf(`192\.0\.2\.%d`, s.router.network.Addr().As4()[2]))
 }
@@ -226,7 +227,7 @@ func (s *movedShop) testWithoutMulticast(t *testing.T) {
 	s.startAll()
 	// The addresses of the earlier networks may be listed too: Kubernetes keeps an API server's endpoint until its lease ends.
 	for _, name := range []string{"two", "till"} {
-		showsStatus(t, s.machine(name), `^Unhealthy: this machine is at 10\.88\.4\.\d+/24, its servers were in another network at (10\.88\.[12]\.\d+, )*10\.88\.3\.11.*cluster reconnect`)
+		showsProblem(t, s.machine(name), problem.ServersElsewhere, `10\.88\.4\.\d+/24, .* at (10\.88\.[12]\.\d+, )*10\.88\.3\.11.*cluster reconnect`)
 	}
 	for _, name := range []string{"two", "three", "till"} {
 		does(t, s.machine(name), "cairnctl cluster reconnect 10.88.4.11")

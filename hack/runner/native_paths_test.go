@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // oddShop is a server behind a router that forwards ports to it, with a second card and no gateway, and an agent with a static pod.
@@ -172,10 +173,10 @@ func (s *oddShop) testSlowReader(t *testing.T) {
 func (s *oddShop) testBlocked(t *testing.T) {
 	till := s.machine("till")
 	does(t, till, "nft 'add table ip blocked; add chain ip blocked in { type filter hook input priority -5; }; add rule ip blocked in udp dport 8472 drop'")
-	showsStatus(t, s.hub, "^Unhealthy: Node till: it answers at 10.88.1.22, but not in the pod network.* 8472/udp")
-	showsStatus(t, till, "^Unhealthy: Node hub: it answers at 10.88.1.21")
+	showsProblem(t, s.hub, problem.PodNetworkCut, "^Node till: .*10.88.1.22.* 8472/udp")
+	showsProblem(t, till, problem.PodNetworkCut, "^Node hub: .*10.88.1.21")
 	does(t, till, "nft delete table ip blocked")
-	showsStatus(t, s.hub, "^Healthy")
+	showsHealthy(t, s.hub)
 }
 
 func (s *oddShop) testNames(t *testing.T) {
@@ -184,7 +185,8 @@ func (s *oddShop) testNames(t *testing.T) {
 	shows(t, s.hub, inPod(pod, "cat /etc/resolv.conf"), "search .* shop.lan")
 	s.router.sh("nft 'add table ip dead; add chain ip dead in { type filter hook input priority 0; }; add rule ip dead in th dport 53 drop'")
 	defer s.router.sh("nft delete table ip dead")
-	showsStatus(t, s.hub, `^Healthy(?s:.*)\nDNS +no answer from 10\.88\.1\.1,`)
+	showsProblem(t, s.hub, problem.NameServersSilent, `10\.88\.1\.1,`)
+	showsHealthy(t, s.hub)
 	const names, want = "kubernetes.default.svc.cluster.local till", "10.43.0.1\n10.88.1.22"
 	if got := does(t, s.hub, inPod(pod, "/data/resolve "+names)); got != want {
 		t.Errorf("musl finds %q; want %q", got, want)

@@ -17,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/build/binaries"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // brokenKubelet is an argument that the config check accepts and the kubelet refuses.
@@ -99,7 +100,7 @@ func (o office) configOf(t *testing.T, name string) string {
 func (o office) testMend(t *testing.T, broken fleetSpec) {
 	mayRestart(t, broken.name, "node")
 	o.mustStart(broken)
-	showsError(t, o.as("view"), "cairnctl --node till-1 status", `(?s)^Unhealthy.*: node .*cairnctl logs node.*exit 1$`)
+	showsProblemBy(t, o.as("view"), "cairnctl --node till-1", problem.ProcessCrashing, "^process node: .*imageGCHighThresholdPercent", "cairnctl logs node")
 	shows(t, o.as("view"), "cairnctl --node till-1 logs node", `imageGCHighThresholdPercent.* 200`)
 	answers(t, o.as("view"), "cairnctl --node till-1 config show", brokenKubelet)
 
@@ -204,7 +205,7 @@ func (o office) testBehindNAT(t *testing.T) {
 	}
 	answers(t, o.as("operate"), "cairnctl --node till-2 restart cairnd", `^cairnd restarts[^\n]*$`)
 	shows(t, o.as("view"), "cairnctl --node base logs control --lines -1", `machine is connected.*node=till-2 remote=10\.88\.0\.179`)
-	showsError(t, o.as("view"), "cairnctl --node till-2 status", `(?s)containerd +stopped.*node +stopped.*dns +stopped`)
+	showsError(t, o.as("view"), "cairnctl --node till-2 status --verbose", `(?s)containerd +stopped.*node +stopped.*dns +stopped`)
 	does(t, o.machine("till-2"), "nft delete table ip shop-router") // the pod network needs more than a link
 	for _, process := range []string{"containerd", "node", "dns"} {
 		answers(t, o.as("operate"), "cairnctl --node till-2 start "+process, ` starts\. `)
@@ -220,9 +221,9 @@ func (o office) testFirstKey(t *testing.T) {
 	o.write(t, "key.yaml", o.configOf(t, "till-1")+"ssh_authorized_keys: [ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t ana]\n")
 	answers(t, o.as("ana"), "cairnctl --node till-1 config apply - < key.yaml", `restart: cairnd.$`)
 	shows(t, m, banner+"; cat /root/.ssh/authorized_keys", `(?s)^SSH-2.0.*Zc6t ana`)
-	shows(t, o.as("view"), "cairnctl --node till-1 status", `sshd +ready`)
+	shows(t, o.as("view"), "cairnctl --node till-1 status --verbose", `sshd +ready`)
 	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml", `restart: cairnd.$`)
-	shows(t, m, banner+"; cairnctl status"+countLines("^sshd"), `(^|\n)\.\n0$`)
+	shows(t, m, banner+"; cairnctl status --verbose"+countLines("^sshd"), `(^|\n)\.\n0$`)
 }
 
 func (o office) testTry(t *testing.T) {
@@ -285,5 +286,5 @@ func (o office) testRemoved(t *testing.T) {
 	answers(t, o.as("ana"), "cairnctl --node till-2 stop node", ` stops\. `) // it would join again
 	does(t, o.machine("base"), "kubectl delete node till-2")
 	showsError(t, o.as("ana"), "cairnctl --node till-2 version", `no server or agent named "till-2"`)
-	showsStatus(t, o.machine("till-2"), `Remote +--node does not reach this machine through 10\.88\.0\.171:6443: .*403`)
+	showsProblem(t, o.machine("till-2"), problem.RemoteLinkDown, `10\.88\.0\.171:6443: .*403`)
 }

@@ -20,6 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // These tests follow the recovery procedures of backup.md and store.md. A machine that is lost loses its whole state, and the test
@@ -86,7 +87,7 @@ func (f *fleet) destroy(name string) {
 func (f *fleet) blank(s fleetSpec) *Native {
 	f.t.Helper()
 	m := f.mustStart(s)
-	showsStatus(f.t, m, "Healthy")
+	showsHealthy(f.t, m)
 	return m
 }
 
@@ -233,8 +234,8 @@ func TestNativeRestore(t *testing.T) {
 	// The backup also says that the agent is Ready. Only a new pod proves it.
 	does(t, m, "kubectl apply -f -", onClaim("sales", builtImage(t).HelloTag, "counter"))
 	doesInPod(t, m, "deploy/sales", "echo 12 rolls > /data/sold")
-	showsStatus(t, f.machine("counter"), "Healthy")
-	showsStatus(t, m, "Healthy")
+	showsHealthy(t, f.machine("counter"))
+	showsHealthy(t, m)
 }
 
 // TestNativeRestoreAgent loses an agent with a volume, and brings it back on a blank machine.
@@ -251,10 +252,10 @@ func TestNativeRestoreAgent(t *testing.T) {
 	backup := o.backUp(f.machine("counter"))
 	o.verify(backup, `(?s)agent's backup.*Claim +default/receipts`)
 	f.destroy("counter")
-	showsStatus(t, f.mustStart(f.specs["counter"]), `Unhealthy.*default/receipts`)
+	showsProblem(t, f.mustStart(f.specs["counter"]), problem.VolumeMissing, "default/receipts")
 	counter := o.restore(f, "counter", backup, "")
 	shows(t, m, inPod("deploy/receipts", "cat /data/sold"), `^12 rolls$`)
-	showsStatus(t, counter, "^Healthy")
+	showsHealthy(t, counter)
 }
 
 // TestNativeRestoreElsewhere restores a server under another name and address from a backup beside the seed, and then goes back
@@ -275,10 +276,10 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 			"/run/cairn/sys/seed/backup.age": backup, "/run/cairn/sys/seed/backup.key": []byte(key + "\r\n"),
 		}}
 	}
-	showsStatus(t, f.mustStart(seeded(passphrase)), `Unhealthy.*begins no cluster.*runs at 10.88.0.143`)
+	showsProblem(t, f.mustStart(seeded(passphrase)), problem.SeedBackupNotRestored, "10.88.0.143")
 	f.kill("cellar")
 	f.destroy("bakery")
-	showsStatus(t, f.mustStart(seeded("a wrong passphrase")), `Unhealthy.*begins no cluster.*does not decrypt`)
+	showsProblem(t, f.mustStart(seeded("a wrong passphrase")), problem.SeedBackupNotRestored, "decrypt")
 	f.kill("cellar")
 	f.mustStart(seeded(passphrase))
 	m = f.rebooted("cellar")
@@ -286,7 +287,7 @@ func TestNativeRestoreElsewhere(t *testing.T) {
 	shows(t, m, readSecret, `^4711$`)
 	shows(t, m, "kubectl get nodes --no-headers -L shop -o wide", `^cellar +Ready.*10.88.0.144.*bakery$`)
 	shows(t, m, "ls -A /run/cairn/sys/seed", `^$`)
-	showsStatus(t, m, "Healthy")
+	showsHealthy(t, m)
 
 	f.specs["cellar"] = fleetSpec{name: "cellar", address: "10.88.0.144"}
 	backup = o.backUp(m)
@@ -312,7 +313,7 @@ func TestNativeRestoreThree(t *testing.T) {
 		for _, name := range names {
 			shows(t, f.machine(name), readSecret, `^4711$`)
 			showsError(t, f.machine(name), "kubectl get configmap later", `NotFound`)
-			showsStatus(t, f.machine(name), "Healthy")
+			showsHealthy(t, f.machine(name))
 		}
 	}
 	f.startAll()
@@ -390,7 +391,7 @@ func TestNativeRestoreSurvivors(t *testing.T) {
 	does(t, f.machine("scale"), "cairnctl store rejoin --yes")
 	f.waitVoters(within(t, 6*time.Minute), t, "left", "left", "right", "scale")
 	shows(t, m, "kubectl get nodes latecomer --no-headers", `^latecomer +Ready`)
-	showsStatus(t, f.machine("latecomer"), "Healthy")
+	showsHealthy(t, f.machine("latecomer"))
 }
 
 // TestNativeLargeBackup backs up and restores 1 GB of volumes within the memory that a small board has to spare.

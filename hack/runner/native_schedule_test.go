@@ -30,6 +30,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/backup/target"
 	"github.com/cairn-os/cairn/pkg/build/child"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -172,7 +173,7 @@ cairn:
 
 	t.Log("the server is away")
 	s3.stop()
-	showsStatus(t, m, `^Unhealthy.*the backup to https://10.88.0.1:\d+/shop/0421 failed`)
+	showsProblem(t, m, problem.BackupFailed, `https://10.88.0.1:\d+/shop/0421`)
 	s3.start(t)
 	showsStatus(t, m, well)
 
@@ -194,7 +195,7 @@ cairn:
 	must(t, filler.Truncate(size-10e6))
 	s3.hold.Store(false)
 	m = f.mustStart(spec)
-	showsStatus(t, m, `^Unhealthy.*the backup to .* failed: .*upload`)
+	showsProblem(t, m, problem.BackupFailed, "upload")
 	unchanged(before)
 	must(t, filler.Truncate(0))
 	must(t, filler.Close())
@@ -237,7 +238,7 @@ func TestNativeBackupsToDrive(t *testing.T) {
 	shows(t, m, metric, `^cairn_backup_age_seconds \+Inf$`)
 
 	applyBackupConfig(t, m, "cairn: {backup: {folder: /var/lib/usb, retention: 2, passphrase: "+schedulePassphrase+"}}")
-	showsStatus(t, m, `^Unhealthy.*/var/lib/usb is on the machine's own data disk`)
+	showsProblem(t, m, problem.BackupFailed, "/var/lib/usb is on the machine's own data disk")
 	does(t, m, fmt.Sprintf("mkdir /var/lib/usb && mknod %s b $(tr : ' ' < /sys/block/%s/dev) && %s", device, filepath.Base(device), mount))
 	t.Log(showsStatus(t, m, `(?s)^Healthy.*Backup +the last backup left this machine`))
 	shows(t, m, metric, `^cairn_backup_age_seconds [\d.]+$`)

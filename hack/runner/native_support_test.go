@@ -14,6 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // leakingConfig has secrets, and a command that prints them into init's log. Each secret of this test has "planted" in it.
@@ -62,7 +63,7 @@ func TestNativeSupport(t *testing.T) {
 			t.Fatalf("init's log lacks the secrets, so this test proves nothing:\n%s", raw)
 		}
 		out := does(t, desk, "cairnctl logs init -n -1; timeout 1 cairnctl logs init -n -1 --follow || true; cairnctl logs kernel -n 1; cairnctl config show") +
-			"\n" + showsStatus(t, desk, "^Unhealthy: Pod default/fails")
+			"\n" + showsStatus(t, desk, `Pod default/fails.*\[ImageMissing\]`)
 		if strings.Contains(out, "planted") || strings.Count(out, "leak (secret) (secret)") != 2 {
 			t.Errorf("want init's log twice, and no secret:\n%s", out)
 		}
@@ -74,7 +75,7 @@ func TestNativeSupport(t *testing.T) {
 			t.Errorf("parts of a healthy server's bundle failed:\n%s", summary)
 		}
 		for name, want := range map[string]string{
-			"status.txt": "^Unhealthy: Pod default/fails", "config/show.txt": `cairn.token = \(secret\)`, "logs/init.log": `leak \(secret\)`,
+			"status.txt": `Pod default/fails.*\[ImageMissing\]`, "config/show.txt": `cairn.token = \(secret\)`, "logs/init.log": `leak \(secret\)`,
 			"logs/node.log": "ErrImageNeverPull", "logs/kernel.log": `\] `, "certificates.txt": `apiserver.pem: .* valid from`, "store/status.txt": "desk",
 			"system/disks.txt": "/var", "network/addresses.txt": `10\.88\.0\.211/24`, "network/routes.txt": `default via 10\.88\.0\.1`,
 			"network/firewall.txt": "table ", "kubernetes/nodes.jsonl": `"name":"till"`, "kubernetes/pods.jsonl": `(?s)"name":"fails".*"name":"runs"`,
@@ -88,12 +89,12 @@ func TestNativeSupport(t *testing.T) {
 	})
 	t.Run("agent without node", func(t *testing.T) {
 		does(t, till, "cairnctl stop node")
-		showsStatus(t, till, "^Unhealthy.*node was stopped")
+		showsProblem(t, till, problem.ProcessStopped, "^process node")
 		files := fetchBundle(t, till)
 		matches(t, "pods", files["kubernetes/pods.jsonl"], `^\{"metadata":\{"name":"runs".*\n$`)
 		matches(t, "containers", files["kubernetes/containers.txt"], `Running +app`)
 		// The server has a failing pod, and has had as much time to report it.
-		out := showsError(t, desk, "cairnctl cluster status", `UNHEALTHY MACHINES\ntill: node was stopped`)
+		out := showsError(t, desk, "cairnctl cluster status", `UNHEALTHY MACHINES\ntill: process node: it was stopped`)
 		matches(t, "cluster status", out, `\ndesk +\S+ +yes +healthy .* Cairn \S+ +`+builtImage(t).Target.Name)
 		does(t, till, "cairnctl start node")
 		showsError(t, desk, "cairnctl cluster status", `\ntill +\S+ +yes +healthy`) // the pod still fails

@@ -83,7 +83,7 @@ func TestNativeSwap(t *testing.T) {
 		const ask = "kubectl get services -A -o jsonpath='{..metadata.uid} {..metadata.resourceVersion}'"
 		before := does(t, s.server, ask)
 		does(t, s.server, "cairnctl restart control")
-		showsStatus(t, s.server, "^Healthy")
+		showsHealthy(t, s.server)
 		serves(t, "10.88.0.165:8080")
 		if now := does(t, s.server, ask); now != before {
 			t.Errorf("an add-on that is off changed a Service:\n%s\n%s", before, now)

@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // claims has the top-level test that uses a name or an address. All machines in namespaces share one bridge, and tests of the gate
@@ -282,7 +283,8 @@ func TestNativeBadConfig(t *testing.T) {
 			if _, _, err := m.Console().Wait(within(t, time.Minute), regexp.MustCompile(tt.want), 0); err != nil {
 				t.Fatal(err)
 			}
-			showsStatus(t, m, `(?s)so this machine joins no cluster.*10\.88\.0\.3.*`+tt.want)
+			showsProblem(t, m, problem.ConfigUnusable)
+			showsStatus(t, m, `(?s)`+tt.want+`.*10\.88\.0\.3`)
 			for _, pattern := range []string{"store/*", "server/tls/*", "config/generations/*"} {
 				left, err := filepath.Glob(filepath.Join(state, "var/lib/cairn", pattern))
 				if err != nil || len(left) > 0 {
@@ -315,6 +317,7 @@ func TestNativeEarlierConfig(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	showsProblem(t, m, problem.ConfigInvalid)
 	showsStatus(t, m, `later\.yaml:2`)
 	answers(t, m, "cairnctl config generations", "in use")
 }
@@ -326,7 +329,7 @@ func TestNativeSlowMachine(t *testing.T) {
 	dir := t.TempDir()
 	m := startNative(t, 6, NativeOptions{State: filepath.Join(dir, "state"), CPUPercent: 10})
 	check(within(t, 15*time.Minute), t, m, builtImage(t), dir)
-	showsStatus(t, m, "^Healthy")
+	showsHealthy(t, m)
 	answers(t, m, "find /sys/fs/cgroup/ -maxdepth 2 -name cpu.stat | xargs cat", `nr_throttled [1-9]`)
 }
 

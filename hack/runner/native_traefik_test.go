@@ -15,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // traefikShop is one server with an application behind a real Traefik.
@@ -41,7 +42,7 @@ func TestNativeTraefik(t *testing.T) {
 		"{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: small}, spec: {compress: {}}}",
 		"{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {routes: [{match: 'PathPrefix(`/`)', services: [{name: web, port: 8080}]}]}}")
 	serves(t, "10.88.0.41")
-	showsStatus(t, s, "^Unhealthy: HelmChart kube-system/traefik: .*quantities")
+	showsProblem(t, s, problem.ChartFailed, "^HelmChart kube-system/traefik: .*quantities")
 
 	t.Run("redirect and dashboard", s.testRedirect)
 	t.Run("public configurations", s.testPublic)
@@ -79,7 +80,8 @@ func (s traefikShop) testRedirect(t *testing.T) {
 		}))
 	}
 	shows(t, s, "kubectl -n kube-system logs -l app.kubernetes.io/name=traefik --tail 100", "GET /till") // the dashboard may have come from the old pod
-	showsStatus(t, s, "(?s)^Healthy.*HelmChartConfig kube-system/traefik: these values have no effect: prots is unknown")
+	showsProblem(t, s, problem.AddonSettingIgnored, "^HelmChartConfig kube-system/traefik: .*prots")
+	showsHealthy(t, s)
 }
 
 // testPublic expects the API server to take the objects of each configuration, and Traefik to take its arguments.

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // salesClaim has a size and an annotation that a restored claim must get back.
@@ -81,8 +82,8 @@ func (f *fleet) rename(name, hostname string) *Native {
 func wellAtOnce(t *testing.T, m Machine, command string) {
 	t.Helper()
 	t.Log(does(t, m, command))
-	lacks(t, showsStatus(t, m, ""), " OF VOLUMES")
-	showsStatus(t, m, "^Healthy")
+	lacks(t, showsStatus(t, m, ""), `\[Volume\w+\]`)
+	showsHealthy(t, m)
 }
 
 // TestNativeVolumes gives the only server a new hostname, deletes its claim, and takes a directory away.
@@ -98,7 +99,7 @@ func TestNativeVolumes(t *testing.T) {
 	shows(t, m, "kubectl get nodes -o name", "^node/vol-shop$")
 	showsSales(t, m)
 	shows(t, m, "kubectl get pod bare -o wide", `Running .* vol-shop `)
-	showsStatus(t, m, "^Healthy")
+	showsHealthy(t, m)
 
 	t.Log("The claim is deleted, and a new one has its name.")
 	does(t, m, "kubectl delete deploy/till pvc/sales")
@@ -113,7 +114,7 @@ func TestNativeVolumes(t *testing.T) {
 	shows(t, m, "kubectl get pv pvc-k3s -o jsonpath={.spec.hostPath.type}", "^Directory$")
 	does(t, m, "kubectl apply -f -", tillWith("old", "old"))
 	shows(t, m, "kubectl get events", "hostPath type check failed")
-	showsStatus(t, m, "^Unhealthy: the directory of the volume default/old is missing.*`cairnctl volumes create-empty default/old`")
+	showsProblem(t, m, problem.VolumeMissing, "`cairnctl volumes create-empty default/old`")
 	wellAtOnce(t, m, "cairnctl volumes create-empty default/old")
 	shows(t, m, inPod("deploy/old", "ls /data; echo empty"), "^empty$")
 
@@ -133,7 +134,7 @@ func TestNativeAgentVolumes(t *testing.T) {
 	till := f.rename("vol-new", "vol-till")
 	shows(t, hub, "kubectl get nodes -o name | xargs", "^node/vol-hub node/vol-till$")
 	showsSales(t, hub)
-	showsStatus(t, till, "^Healthy")
+	showsHealthy(t, till)
 
 	t.Log("The agent brings a deleted claim back, and the manifest still fits it.")
 	does(t, hub, "kubectl delete deploy/till pvc/sales")
@@ -148,22 +149,22 @@ func TestNativeAgentVolumes(t *testing.T) {
 	does(t, hub, "kubectl delete pv --all --wait=false; kubectl delete deploy/till pvc/sales")
 	shows(t, till, "cairnctl volumes", `default +sales .* orphaned`)
 	does(t, hub, "kubectl apply -f -", salesClaim, tillWith("till", "sales"))
-	showsStatus(t, till, "^Unhealthy: the new claim default/sales waits.*`cairnctl volumes restore pvc-")
+	showsProblem(t, till, problem.VolumeHasOldFiles, "default/sales.*`cairnctl volumes restore pvc-")
 	wellAtOnce(t, till, "cairnctl volumes restore default/sales")
 	showsSales(t, hub)
 
 	t.Log("The volume is bound to the wrong machine.")
 	refuses(t, hub, "cairnctl volumes move default/sales vol-hub", `(?s)vol-till, which is still in the cluster.*nothing was changed`)
 	does(t, hub, "cairnctl volumes move default/sales vol-hub --yes")
-	showsStatus(t, hub, "^Unhealthy: the directory of the volume default/sales is missing")
-	showsStatus(t, till, "^Unhealthy: this machine has the directory.*`cairnctl volumes move default/sales vol-till`")
+	showsProblem(t, hub, problem.VolumeMissing, "default/sales")
+	showsProblem(t, till, problem.VolumeMisplaced, "`cairnctl volumes move default/sales vol-till`")
 	wellAtOnce(t, hub, "cairnctl volumes move default/sales vol-till --yes")
 	showsSales(t, hub)
 
 	t.Log("The agent is lost.")
 	f.kill("vol-new")
 	does(t, hub, "kubectl delete node vol-till; kubectl label node vol-hub shop=7")
-	showsStatus(t, hub, "^Unhealthy: the volume default/sales is on the node vol-till, which does not exist.*create-empty default/sales")
+	showsProblem(t, hub, problem.VolumeNodeGone, "vol-till.*create-empty default/sales")
 	wellAtOnce(t, hub, "cairnctl volumes create-empty default/sales")
 	shows(t, hub, inPod("deploy/till", "ls /data; echo empty"), "^empty$")
 }
@@ -185,7 +186,7 @@ func TestNativeVolumesOnAnotherDisk(t *testing.T) {
 	does(t, m, "rm /var/lib/cairn/node/identity.pem /var/lib/cairn/node/volumes.json")
 	m = f.rename("vol-dead", "vol-spare")
 	shows(t, m, "kubectl get nodes -o name", "^node/vol-spare$")
-	showsStatus(t, m, "^Unhealthy: the directory of the volume default/sales is missing.*Mount the disk with /var/mnt/ssd/volumes")
+	showsProblem(t, m, problem.VolumeMissing, "default/sales.*Mount the disk with /var/mnt/ssd/volumes")
 	does(t, m, mount)
 	wellAtOnce(t, m, "cairnctl volumes create-empty default/sales")
 	doesInPod(t, m, "deploy/till", "head -c 4000000 /dev/zero > /data/sold")

@@ -32,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/target"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // idleAgent are keys below cairn for a machine that runs nothing of Kubernetes.
@@ -81,7 +82,7 @@ func TestBoardServer(t *testing.T) {
 
 	does(t, s, "kubectl run till --image shop.example/till:1")
 	t.Log(shows(t, s, "kubectl events --for pod/till", `WrongArchitecture .* shop.example/till:1 is for linux/amd64, and node vm-1 is `+built.Target.Platform))
-	showsStatus(t, s, `^Unhealthy: Pod default/till: .* with exit code 255`)
+	showsProblem(t, s, problem.PodCrashing, "^Pod default/till: .* 255")
 	does(t, s, "kubectl delete pod till")
 	shows(t, s, "kubectl get --raw /api/v1/nodes/vm-1/proxy/metrics | grep ^cairn", `cairn_disk_written_bytes_total{process="store"} [1-9]`)
 	t.Log(showsStatus(t, s, `(?s)^Healthy.*Written +[\d.]+ MB since the start: [^\n]*store`))

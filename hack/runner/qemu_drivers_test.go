@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/debian"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // newSignageVM returns a machine with a GPU, a sound card, a USB controller, and whatever more QEMU's options add.
@@ -41,7 +42,7 @@ func TestVMMissingDrivers(t *testing.T) {
 	lane.Long(t, 4, lane.VM)
 	m := newSignageVM(t, builtImage(t), "")
 	power(t, m)
-	matches(t, "the status", showsStatus(t, m, "^Healthy"), "PCI 1af4:1050 display controller", "virtio_gpu, in the set graphics",
+	matches(t, "the status", showsStatus(t, m, `^Healthy\.`), "PCI 1af4:1050 display controller", "virtio_gpu, in the set graphics",
 		"PCI 8086:293e audio device", "`./build.sh image --with graphics,sound`")
 
 	must(t, m.machine.Plug(t.Context(), map[string]string{"driver": "usb-audio", "audiodev": "silence"}))
@@ -52,7 +53,7 @@ func TestVMMissingDrivers(t *testing.T) {
 		t.Errorf("missing drivers: %+v; want those of the GPU and the two sound cards", st.Drivers)
 	}
 	command(t, m, "modprobe -r xhci_pci")
-	matches(t, "the status", showsStatus(t, m, "DRIVER IS NOT LOADED"), "USB controller", "`modprobe xhci_pci`")
+	showsProblem(t, m, problem.DriverNotLoaded, "USB controller", "`modprobe xhci_pci`")
 
 	command(t, m, "echo 'cairn: {modules: [vcan]}' > /var/lib/cairn/config.d/can.yaml")
 	fails(t, m, "cairnctl config apply", "vcan is in the driver set can")
@@ -81,7 +82,7 @@ func TestVMAllDrivers(t *testing.T) {
 	if sent := r.sent.Load(); sent > 1<<20 {
 		t.Errorf("the machine downloaded %d bytes of the release that it refused", sent)
 	}
-	showsStatus(t, m, `\nUpgrade .*`+lost)
+	showsProblem(t, m, problem.UpgradeStalled, lost)
 	matches(t, "the plan", answers(t, m, "cairnctl upgrade --dry-run --drop-drivers all", "It drops the driver "+lost),
 		`snd_hda_intel \(set sound\)`, `vcan \(set can\), used by the network interface vcan0`, "restart into the new release")
 }

@@ -290,5 +290,5 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	m.sees(t, `This machine is approved`, `the data partition is encrypted`, byTPM, `node till-31 Ready`)
 	shows(t, server, "cairnctl --node till-31 version", `^\d`)
 	answers(t, server, "cairnctl --node till-31 recovery-key", `^\d{5}(-\d{5}){7}$`)
-	shows(t, server, "cairnctl --node till-31 status", `Encryption +on, by the TPM; this boot was unlocked by the TPM\n\S`)
+	shows(t, server, "cairnctl --node till-31 status -o json", `"unlocked_by": "tpm",\s+"tpm": true\s+}`)
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/build/target"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
 	"github.com/cairn-os/cairn/pkg/linux/tpm"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -172,9 +173,9 @@ func TestVMEncryption(t *testing.T) {
 	m.encrypts(t, byTPM)
 	check(within(t, bootLimit), t, m, builtImage(t), m.o.Dir) // by the container image in the seed
 	m.plantSale(t)
-	showsStatus(t, m, `(?s)^Healthy.*by the TPM; this boot was unlocked by the TPM.*nobody has fetched the recovery key`)
+	showsStatus(t, m, `(?s)^Healthy.*RecoveryKeyUnfetched.*by the TPM; this boot was unlocked by the TPM`)
 	recoveryKey := does(t, m, "cairnctl recovery-key")
-	shows(t, m, "cairnctl status"+countLines("has fetched")+"; ls /run/cairn/sys/seed", `^0$`)
+	shows(t, m, "cairnctl status --verbose"+countLines("RecoveryKeyUnfetched")+"; ls /run/cairn/sys/seed", `^0$`)
 	fails(t, m, apply("cairn: {encryption: {tpm: false}}", "--reboot"), `nothing is changed: .*needs tpm or tang`)
 	var state encryption.State
 	must(t, json.Unmarshal([]byte(does(t, m, "cat "+encryption.Dir+"/state.json")), &state))
@@ -404,7 +405,7 @@ func TestVMCannotEncrypt(t *testing.T) {
 	refuses := func(why string) {
 		t.Helper()
 		m.sees(t, `CANNOT ENCRYPT, so it joins no cluster: .*`+why)
-		showsStatus(t, m, `^Unhealthy: this machine cannot encrypt, so it joins no cluster: .*`+why)
+		showsProblem(t, m, problem.EncryptionImpossible, why)
 		fails(t, m, "pidof cairn-kube", `^\nexit 1$`)
 	}
 	boot("encryption: {tpm: true}")

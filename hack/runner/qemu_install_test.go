@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/build/disk"
 	"github.com/cairn-os/cairn/pkg/build/image"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // usbSeed is the seed of a USB drive, with a hostname and further keys below cairn. The installed machine runs no pods.
@@ -98,7 +99,7 @@ func TestVMInstallRefuses(t *testing.T) {
 	power(t, m)
 	const refusal = `/dev/vdb +5.0 GB is not blank.* photos ext4.*erase: true`
 	expect(t, m, refusal)
-	showsStatus(t, m, `Cairn is not installed: .*`+refusal)
+	showsProblem(t, m, problem.NotInstalled, refusal)
 	must(t, m.Kill())
 	if after, err := os.Stat(target); err != nil || !after.ModTime().Equal(before.ModTime()) {
 		t.Fatalf("the refused disk was written: %v", err)

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/build/debian"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // selfSigned returns a certificate for name that is its own CA, and its key, as PEM.
@@ -95,7 +96,7 @@ func TestVMLastNetwork(t *testing.T) {
 	shows(t, m, "ls /var/lib/cairn/network", "reached.yaml")
 	does(t, m, `echo 'cairn: {network: {interfaces: {eth0: {addresses: [192.0.2.7/24], gateway: 192.0.2.1}}}}' >/var/lib/cairn/config.yaml; cairnctl reboot`)
 	expect(t, m, `192.0.2.7/24: services started`, `THE NEW NETWORK SETTINGS REACH NOTHING`)
-	showsStatus(t, m, `the configured network reached nothing`)
+	showsProblem(t, m, problem.NetworkReverted)
 	does(t, m, apply(`cairn: {network: {interfaces: {eth0: {addresses: [10.0.2.15/24], gateway: 10.0.2.2}}}}`, ""))
 	shows(t, m, "cat /var/lib/cairn/network/reached.yaml", `gateway: 10.0.2.2$`)
 	showsError(t, m, "cairnctl status"+countLines("reached nothing"), `^0\n`) // it has no server

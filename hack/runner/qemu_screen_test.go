@@ -36,7 +36,7 @@ func TestVMScreen(t *testing.T) {
 		m := startWithDisplay(t, vm.UEFI, "cairn: {"+idleAgent+"}")
 		expect(t, m, "services started")
 		keepPicture(t, "frame-buffer", awaitBanner(t, m, "red"))
-		screenSays(t, does(t, m, readScreen), `For support: join is starting`)
+		screenSays(t, does(t, m, readScreen), `For support: ProcessStarting`)
 	})
 	t.Run("installer", func(t *testing.T) {
 		m := startWithDisplay(t, vm.BIOS, "cairn: {install: {device: ask}}")
@@ -51,7 +51,7 @@ func TestVMScreen(t *testing.T) {
 func testShopScreen(t *testing.T) {
 	m := startWithDisplay(t, vm.BIOS, `cairn: {password: secret, health: {support_text: "IT support: 0800 555 0199\nEvery day from 6 to 22"}}`)
 	expect(t, m, `node vm-1 Ready after`) // asking by ssh meanwhile would slow the boot
-	showsStatus(t, m, `^Healthy`)
+	showsHealthy(t, m)
 	keepPicture(t, "healthy", awaitBanner(t, m, "green"))
 	screenSays(t, does(t, m, readScreen), "THIS COMPUTER IS WORKING", "IT support: 0800 555 0199 +Every day", `Name +vm-1 `,
 		`Address +10\.0\.2\.15 `, `Version +\d`, `Cable +connected`, `Gateway +answers`)
@@ -76,7 +76,7 @@ func testShopScreen(t *testing.T) {
 	must(t, m.machine.SetCable(t.Context(), true))
 	awaitBanner(t, m, "green")
 	screenSays(t, does(t, m, "cat /run/pulled"), `^Unhealthy: the network is down: eth0 has no carrier`,
-		"Plug in the network cable", "IT support", `Cable +not connected`, `DNS +no answer`, `For support: the network is down`)
+		"Plug in the network cable", "IT support", `Cable +not connected`, `DNS +no answer`, `For support: NetworkDown`)
 
 	t.Log("The screen does not stay green without cairnd.")
 	does(t, m, "cairnctl stop cairnd")

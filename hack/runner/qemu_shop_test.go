@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/hack/lane"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // TestVMShop does to a machine with 1 GiB what happens in shops. It must be Ready again each time, without a hand.
@@ -107,7 +108,7 @@ func (s *shopMachine) testDiskError(t *testing.T) {
 	_, from = s.says(t, "services started", from, bootLimit)
 	s.says(t, "node ready", from, bootLimit)
 	s.ready(t)
-	showsStatus(t, s, "repairs within a day: 1")
+	showsProblem(t, s, problem.DataDiskRepaired, "within a day: 1")
 }
 
 func (s *shopMachine) testFullDisk(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 )
@@ -150,5 +151,5 @@ func failTrial(t *testing.T, m host, version string) {
 // showsRollback waits until the status names the version and the reason.
 func showsRollback(t *testing.T, m host, version string, reason history.Reason) {
 	t.Helper()
-	showsStatus(t, m, `(?m)^Rollback +version `+regexp.QuoteMeta(version+" was rolled back: "+reason.String()))
+	showsProblem(t, m, problem.UpgradeRolledBack, regexp.QuoteMeta(version), regexp.QuoteMeta(reason.String()))
 }

@@ -49,6 +49,10 @@ const (
 	StoreSocket = RunDir + "/store.sock"
 	// StoreAdminSocket is where the store answers the operator.
 	StoreAdminSocket = RunDir + "/store-admin.sock"
+	// ControlSocket is where a server's control plane answers the operator.
+	ControlSocket = RunDir + "/control.sock"
+	// NodeSocket is where an agent, which has no control plane, reports on its own pods.
+	NodeSocket = RunDir + "/node.sock"
 	// ContainerdRunDir holds containerd's socket and the state of runc.
 	ContainerdRunDir = "/run/containerd"
 	// ContainerdSocket is where containerd answers.

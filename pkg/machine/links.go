@@ -64,7 +64,7 @@ func (l *links) servers() []string {
 	for _, server := range all {
 		problem, known := l.problems[server]
 		if !known {
-			problem = "connecting"
+			problem = status.Connecting
 		}
 		problems[server] = problem
 	}

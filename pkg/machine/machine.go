@@ -33,6 +33,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/machine/clock"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/machine/neighbours"
 	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
@@ -74,8 +75,9 @@ type Machine struct {
 	// upgrades is nil on a machine without slots.
 	upgrades *upgrades
 	// share is nil on a machine that is no node.
-	share *neighbours.Share
-	links *links
+	share     *neighbours.Share
+	links     *links
+	inspector *inspect.Inspector
 	// synced is told by clock when the time becomes right.
 	synced chan struct{}
 	// secureBoot says that the firmware has started the machine with Secure Boot on.
@@ -106,6 +108,7 @@ func New(opt Options) (*Machine, error) {
 		node: status.Node{Name: opt.Node, Reason: nodewatch.ReasonNoKubeconfig}, synced: make(chan struct{}, 1),
 	}
 	m.links, m.secureBoot = &links{site: site{opt}}, efi.SecureBoot()
+	m.inspector = inspect.New(inspect.OwnPaths())
 	if opt.KeepTime {
 		m.clock = m.newClock()
 	}

@@ -3,16 +3,14 @@ package machine
 import (
 	"context"
 
-	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/vt"
 	"github.com/cairn-os/cairn/pkg/machine/screen"
 )
 
 // showScreen keeps the status on the machine's display until ctx ends. Init replaces it when this process ends.
 func (m *Machine) showScreen(ctx context.Context) {
-	cairnctl := &screen.Command{Program: layout.Cairnctl}
 	screen.Run(ctx, screen.Options{
-		Display: secondTerminal{}, Cheap: m.Status, Full: cairnctl.Status, SupportText: m.opt.Config.Health.SupportText, Log: m.opt.Log,
+		Display: secondTerminal{}, Cheap: m.localStatus, Full: m.inspector.Full, SupportText: m.opt.Config.Health.SupportText, Log: m.opt.Log,
 	})
 }
 

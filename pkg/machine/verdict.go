@@ -7,9 +7,9 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
-	"github.com/cairn-os/cairn/pkg/config/redact"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/verdictwatch"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
 
@@ -21,23 +21,23 @@ func (m *Machine) reportVerdict(ctx context.Context) {
 	api := kubeclient.Direct{
 		TLSDir: m.opt.TLSDir, User: "kubelet-client", Membership: m.opt.Membership, First: []string{layout.OwnBalancer()},
 	}
-	w := verdictwatch.Watcher{
-		Verdict: m.ownVerdict, Node: ownnode.Client{Name: m.opt.Node, Access: api.Access}, Log: m.opt.Log,
-		Mask: func(text string) string { return (&redact.Redactor{Root: "/"}).String(text) }, // a new one: it is seldom needed
-	}
+	w := verdictwatch.Watcher{Problems: m.ownProblems, Node: ownnode.Client{Name: m.opt.Node, Access: api.Access}, Log: m.opt.Log}
 	w.Run(ctx)
 }
 
-// ownVerdict judges the machine itself. It leaves out the workloads and their volumes, which "cairnctl status" adds: a pod that
-// fails does not make its machine unhealthy.
-func (m *Machine) ownVerdict(ctx context.Context) (status.Verdict, bool) {
+// localStatus is the status with the problems that the machine knows without asking the store or the cluster.
+func (m *Machine) localStatus(ctx context.Context) (status.Status, error) {
 	st, err := m.Status(ctx)
-	if err != nil || booting(st) {
-		return status.Verdict{}, false
+	if err != nil {
+		return st, err
 	}
-	cluster := m.membership().Settings
-	st.Overlap = st.OverlapWith(slices.Concat(cluster.PodCIDRs, cluster.ServiceCIDRs))
-	return st.Judge(), true
+	return m.inspector.Local(ctx, st), nil
+}
+
+// ownProblems returns the problems of localStatus, or false while there is nothing to tell the cluster yet.
+func (m *Machine) ownProblems(ctx context.Context) (problem.List, bool) {
+	st, err := m.localStatus(ctx)
+	return st.Problems, err == nil && !booting(st)
 }
 
 // booting reports whether the machine is still on its first way to Ready, and nothing has failed on it.

@@ -3,11 +3,17 @@ package problem
 import (
 	"cmp"
 	"maps"
+	"regexp"
 	"slices"
 )
 
 // Code names a kind of problem. Alerts and scripts rely on it, so it never changes. It has the form of a reason in Kubernetes.
 type Code string
+
+var wellFormed = regexp.MustCompile(`^[A-Z][A-Za-z0-9]{0,63}$`)
+
+// WellFormed reports whether c could be a code, of this release or of another one.
+func (c Code) WellFormed() bool { return wellFormed.MatchString(string(c)) }
 
 // Layer is a part of the system. Each needs those before it, so a problem of an earlier layer may be the cause of a later one.
 type Layer int

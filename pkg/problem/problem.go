@@ -23,7 +23,11 @@ const (
 	Error Severity = "error"
 	// Warning says that something deserves a look. The status stays healthy.
 	Warning Severity = "warning"
+	// Notice says something that is normal on many machines.
+	Notice Severity = "notice"
 )
+
+var bySeverity = []Severity{Error, Warning, Notice}
 
 // Problem is one thing that is wrong. Its JSON is a stable interface: fields may be added, never renamed.
 type Problem struct {
@@ -73,16 +77,21 @@ func Printable(text string) string {
 // List is problems of any source.
 type List []Problem
 
-// Sorted returns the errors before the warnings, and causes before their effects. Problems of one layer keep their order.
+// Sorted returns the gravest problems first, and causes before their effects. Problems of one layer keep their order.
 func (l List) Sorted() List {
 	return slices.SortedStableFunc(slices.Values(l), func(a, b Problem) int {
-		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Code.Layer(), b.Code.Layer()))
+		return cmp.Or(slices.Index(bySeverity, a.Severity)-slices.Index(bySeverity, b.Severity), cmp.Compare(a.Code.Layer(), b.Code.Layer()))
 	})
+}
+
+// Where returns the problems for which keep is true.
+func (l List) Where(keep func(Problem) bool) List {
+	return slices.DeleteFunc(slices.Clone(l), func(p Problem) bool { return !keep(p) })
 }
 
 // Of returns the problems of one severity.
 func (l List) Of(s Severity) List {
-	return slices.DeleteFunc(slices.Clone(l), func(p Problem) bool { return p.Severity != s })
+	return l.Where(func(p Problem) bool { return p.Severity == s })
 }
 
 // Has reports whether a problem has one of the codes.

@@ -2,7 +2,6 @@ package problem
 
 import (
 	"log/slog"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -11,9 +10,8 @@ import (
 )
 
 func TestKinds(t *testing.T) {
-	reason := regexp.MustCompile(`^([A-Z][a-z0-9]*)+$`)
 	for _, k := range Kinds() {
-		if !reason.MatchString(string(k.Code)) {
+		if !k.Code.WellFormed() {
 			t.Errorf("%s is not in CamelCase", k.Code)
 		}
 		if !strings.HasSuffix(k.Meaning, ".") || !strings.HasSuffix(k.Remedy, ".") {

@@ -32,7 +32,7 @@ func (h handler) Status() status.Status {
 		s.Role, s.Server, s.Config = role(c), c.Cairn.Server(), &generation
 	}
 	s.Slot, s.Trial = m.slot.status()
-	s.DataDisk = m.data.errors.status()
+	s.DataDisk, s.DataDiskFailed = m.data.errors.status(), m.data.errors.failed.Load()
 	s.Addresses, s.Processes = net.addresses(), m.services.status()
 	s.Interfaces, s.NTP = net.interfaces(), net.timeServers()
 	s.Board, s.WrittenBytes = board("/"), cgroup.Written("/sys")

@@ -72,15 +72,3 @@ func (b *Backup) age() string {
 	}
 	return "the last backup left this machine " + b.Last.AgeS.Rough() + " ago"
 }
-
-// judge finds fault only with backups that the owner has configured. b may be nil.
-func (b *Backup) judge() Verdict {
-	switch {
-	case b == nil:
-	case b.Error != "":
-		return Verdict{Problem: "the backup to " + b.Target + " failed: " + b.Error, ForS: b.FailingS, Advice: "Fix that; `cairnctl backup send` tries again at once."}
-	case b.Overdue:
-		return Verdict{Problem: "a backup is overdue: " + b.age(), Advice: "See `cairnctl logs cairnd`."}
-	}
-	return Verdict{Healthy: true}
-}

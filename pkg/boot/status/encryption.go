@@ -31,13 +31,13 @@ type Encryption struct {
 	Error                string `json:"error,omitempty"` // why the keys cannot be read
 }
 
-// Lines describes e for people.
-func (e Encryption) Lines() []string {
+// String describes e for people.
+func (e Encryption) String() string {
 	if !e.On {
-		return []string{"off"}
+		return "off"
 	}
 	if e.Error != "" {
-		return []string{"on; " + e.Error}
+		return "on; " + e.Error
 	}
 	var ways []string
 	if e.TPM {
@@ -46,9 +46,5 @@ func (e Encryption) Lines() []string {
 	for _, url := range e.Tang {
 		ways = append(ways, "Tang at "+url)
 	}
-	lines := []string{"on, by " + strings.Join(ways, " or ") + "; this boot was unlocked by " + UnlockerName(e.UnlockedBy)}
-	if e.RecoveryKeyUnfetched {
-		lines = append(lines, "WARNING: nobody has fetched the recovery key. Run `cairnctl recovery-key`, and keep the key outside of the shop")
-	}
-	return lines
+	return "on, by " + strings.Join(ways, " or ") + "; this boot was unlocked by " + UnlockerName(e.UnlockedBy)
 }

@@ -1,5 +1,5 @@
 // Package status defines what a machine reports about itself: slot, release, boot phases, processes, addresses and its
-// Kubernetes node.
+// Kubernetes node. Conclude turns that into a list of problems. Package inspect asks all parts of a running machine.
 //
 // The JSON field names are a stable interface of cairnctl and the admin API: fields may be added, never renamed.
 package status
@@ -7,15 +7,20 @@ package status
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/linux/loadavg"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // Status is what a node knows about itself. Parts that nobody could ask stay zero: without cairnd there is no Node. A
 // witness has none either.
 type Status struct {
-	Verdict   *Verdict  `json:"summary,omitempty"` // of cairnctl, which asks all others
+	// Verdict and Problems are set by Conclude. Problems has the errors first, and causes before their effects.
+	Verdict  *Verdict     `json:"summary,omitempty"`
+	Problems problem.List `json:"problems"`
+
 	Hostname  string    `json:"hostname"`
 	Role      string    `json:"role,omitempty"`   // server, agent or witness; a witness has no Node
 	Server    string    `json:"server,omitempty"` // host:port of the server by which the machine joins; empty on the first server
@@ -29,7 +34,7 @@ type Status struct {
 	Processes []Process `json:"processes"`
 	Addresses []Address `json:"addresses"`
 	Node      *Node     `json:"node,omitempty"`
-	Store     *Store    `json:"store,omitempty"`  // nil without a store, and until cairnctl asked it
+	Store     *Store    `json:"store,omitempty"`  // nil without a store, and until package inspect has asked it
 	Backup    *Backup   `json:"backup,omitempty"` // nil without cairnd, and on a machine that has nothing to back up and no target
 	Clock     *Clock    `json:"clock,omitempty"`
 	NTP       []string  `json:"ntp,omitempty"` // the time servers that DHCP names
@@ -38,6 +43,8 @@ type Status struct {
 	Watchdog  *Watchdog `json:"watchdog,omitempty"` // nil if none is armed
 	// DataDisk says which error the data disk has or had, and what to do; empty if it had none.
 	DataDisk string `json:"data_disk,omitempty"`
+	// DataDiskFailed says that the error is not repaired.
+	DataDiskFailed bool `json:"data_disk_failed,omitempty"`
 	// UpgradeProblem says why the upgrade that was begun stopped last, or which drivers the last one was refused for; empty if there is none.
 	UpgradeProblem string `json:"upgrade_problem,omitempty"`
 	// Rollback says why the machine went back from the version that it tried last; empty if it did not. It does not change the verdict.
@@ -49,31 +56,38 @@ type Status struct {
 	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
 	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
 	Board        *Board           `json:"board,omitempty"` // nil without a device tree
-	// Volumes is nil if there is nothing to say about them, and until cairnctl has looked.
+	// Volumes is nil if there is nothing to say about them, and until package inspect has looked.
 	Volumes *Volumes `json:"volumes,omitempty"`
 	// ServersElsewhere are the addresses at which the machine knows its servers, if it reaches none and none is in one of its networks.
 	ServersElsewhere []string `json:"servers_elsewhere,omitempty"`
-	// Overlap says which network of the machine overlaps one of the cluster; empty if none does, and until cairnctl has looked.
+	// Overlap says which network of the machine overlaps one of the cluster; empty if none does, and until package inspect has looked.
 	Overlap string `json:"overlap,omitempty"`
 	// Interfaces is empty until the network has started.
 	Interfaces Interfaces `json:"interfaces,omitempty"`
-	// NameServers are those of /etc/resolv.conf; empty until cairnctl has looked.
+	// NameServers are those of /etc/resolv.conf; empty until package inspect has looked.
 	NameServers []string `json:"name_servers,omitempty"`
 	// SilentNameServers are the machine's name servers, if none of them answers. It does not change the verdict: a shop may be offline.
 	SilentNameServers []string `json:"silent_name_servers,omitempty"`
-	// Workloads is nil if there is nothing to say about them, while no API server answers, and until cairnctl has asked.
+	// Workloads is nil if there is nothing to say about them, while no API server answers, and until package inspect has asked.
 	Workloads *Workloads `json:"workloads,omitempty"`
 	// Links are the connections by which "cairnctl --node" reaches the machine. They do not change the verdict.
 	Links []Link `json:"remote_connections,omitempty"`
-	// Drivers is nil if no device waits for a driver, and until cairnctl has looked. It does not change the verdict.
+	// Drivers is nil if no device waits for a driver, and until package inspect has looked. It does not change the verdict.
 	Drivers *Drivers `json:"drivers,omitempty"`
-	// Wear is nil if no disk tells its wear, and until cairnctl has asked.
+	// Wear is nil if no disk tells its wear, and until package inspect has asked.
 	Wear *Wear `json:"wear,omitempty"`
-	// Encryption is zero until cairnctl has looked.
+	// Encryption is zero until package inspect has looked.
 	Encryption Encryption `json:"encryption,omitzero"`
-	// Hardware is zero until cairnctl has looked. It does not change the verdict.
+	// Hardware is zero until package inspect has looked. It does not change the verdict.
 	Hardware Hardware `json:"hardware,omitzero"`
 }
+
+// Roles, as in Status.Role.
+const (
+	RoleServer  = "server"
+	RoleAgent   = "agent"
+	RoleWitness = "witness"
+)
 
 // Hardware is the machine's serial number, its temperature, its load, and its free disk and memory. What the machine does not tell is zero.
 type Hardware struct {
@@ -94,11 +108,23 @@ type Link struct {
 	Problem string `json:"problem,omitempty"` // why the link is down; empty if it is up
 }
 
+// Connecting is the Problem of a Link until its first attempt has ended.
+const Connecting = "connecting"
+
 // Drivers lists the devices whose driver is in a set that the image lacks, or did not load.
 type Drivers struct {
 	Missing  []MissingDriver  `json:"missing,omitempty"`
 	Unloaded []UnloadedDriver `json:"unloaded,omitempty"`
 	Error    string           `json:"error,omitempty"` // why nobody could look
+}
+
+// Sets returns the driver sets that the devices need, each once.
+func (d *Drivers) Sets() (sets []string) {
+	for _, m := range d.Missing {
+		sets = append(sets, m.Set)
+	}
+	slices.Sort(sets)
+	return slices.Compact(sets)
 }
 
 // MissingDriver is a device without a driver, and the driver set that has one.
@@ -122,8 +148,23 @@ type Volumes struct {
 
 // VolumeProblem keeps the pods of a claim from starting. Its fields are volumes.Problem's, so one converts to the other.
 type VolumeProblem struct {
-	Text   string `json:"text"`
-	Advice string `json:"advice"`
+	Code   problem.Code `json:"code"`
+	Text   string       `json:"text"`
+	Advice string       `json:"advice"`
+}
+
+// List returns the problems and the warnings. v may be nil.
+func (v *Volumes) List() (all problem.List) {
+	if v == nil {
+		return nil
+	}
+	for _, p := range v.Problems {
+		all = append(all, p.Code.New("", "%s", p.Text).WithRemedy("%s", p.Advice))
+	}
+	for _, text := range v.Warnings {
+		all = append(all, problem.VolumeWarning.New("", "%s", text))
+	}
+	return all
 }
 
 // Board is the hardware as its device tree names it.
@@ -136,6 +177,7 @@ type Board struct {
 func (s Status) MarshalJSON() ([]byte, error) {
 	type plain Status // without this method
 	p := plain(s)
+	p.Problems = append(problem.List{}, s.Problems...)
 	p.Phases = append([]Phase{}, s.Phases...)
 	p.Processes = append([]Process{}, s.Processes...)
 	p.Addresses = append([]Address{}, s.Addresses...)
@@ -153,13 +195,26 @@ type Health struct {
 	Restarted bool   `json:"restarted,omitempty"`
 	Text      string `json:"text,omitempty"` // what fails
 	// AgeS is the time since the checks were made.
-	AgeS Seconds `json:"age_s,omitempty"`
+	AgeS    Seconds       `json:"age_s,omitempty"`
+	Failing []FailedCheck `json:"failing,omitempty"`
 }
+
+// FailedCheck is a health check that does not pass.
+type FailedCheck struct {
+	Name string `json:"name"`
+	Text string `json:"text"`
+}
+
+// NodeCheck is the name of the check that wants the Node to be Ready.
+const NodeCheck = "node"
 
 // Store is what this machine's store says of itself.
 type Store struct {
-	Healthy bool   `json:"healthy"`
-	Text    string `json:"text"`
+	Healthy bool     `json:"healthy"` // it has a quorum
+	Text    string   `json:"text"`
+	Silent  bool     `json:"silent,omitempty"`  // it did not answer
+	Offline []string `json:"offline,omitempty"` // the voters that its leader misses
+	Loss    string   `json:"loss,omitempty"`    // what a rollback has cost
 }
 
 // Slot is the running slot and how far it is trusted.
@@ -257,6 +312,9 @@ type Process struct {
 	ReadyS   Seconds `json:"ready_s,omitempty"`   // when the running instance became ready, since power-on
 	LastExit string  `json:"last_exit,omitempty"`
 	Message  string  `json:"message,omitempty"` // the last STATUS= of the process
+	// Failures counts the runs in a row that have ended by themselves. LastError is what the last of them said last.
+	Failures  int    `json:"failures,omitempty"`
+	LastError string `json:"last_error,omitempty"`
 	// RSSBytes is the memory of the main process. GroupBytes and GroupPeakBytes are those of its cgroup with page
 	// cache and children, if there is cgroup v2.
 	RSSBytes       int64  `json:"rss_bytes,omitempty"`
@@ -286,6 +344,9 @@ type Node struct {
 	Message string `json:"message,omitempty"`
 	Version string `json:"version,omitempty"` // the kubelet's
 }
+
+// Unreachable is the Reason of a Node while no API server answers.
+const Unreachable = "Unreachable"
 
 // Clock says whether the time is right.
 type Clock struct {

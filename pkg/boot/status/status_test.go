@@ -20,7 +20,7 @@ func TestFieldNames(t *testing.T) {
 		Timeline:  []Mark{{Name: "node ready", AtS: 71.3}},
 		Watchdog:  &Watchdog{Name: "i6300ESB timer", TimeoutS: 60, CausedReset: true},
 	}
-	want := `{"hostname":"till-1","role":"agent","server":"10.0.0.2:6443","slot":{"name":"b","state":"trial"},"trial":{"tries_left":2,"deadline_s":600},"release":{"version":"1","kubernetes":"2","kernel":"3","build_time":4},` +
+	want := `{"problems":[],"hostname":"till-1","role":"agent","server":"10.0.0.2:6443","slot":{"name":"b","state":"trial"},"trial":{"tries_left":2,"deadline_s":600},"release":{"version":"1","kubernetes":"2","kernel":"3","build_time":4},` +
 		`"uptime_s":80.5,"phases":[{"name":"data","start_s":1,"duration_s":0.038,"skipped":true,"error":"e"}],` +
 		`"processes":[{"name":"store","state":"ready","pid":1,"restarts":2,"started_s":3,"ready_s":4,"last_exit":"x","message":"m",` +
 		`"rss_bytes":5,"group_bytes":6,"group_peak_bytes":7,"log":"l"}],"addresses":[{"interface":"eth0","prefix":"192.0.2.1/24"}],` +
@@ -30,7 +30,7 @@ func TestFieldNames(t *testing.T) {
 	if got, err := json.Marshal(s); err != nil || string(got) != want {
 		t.Errorf("JSON\n%s, %v; want\n%s", got, err, want)
 	}
-	empty := `{"hostname":"","slot":{"name":"","state":""},"release":{"version":"","kubernetes":"","kernel":"","build_time":0},` +
+	empty := `{"problems":[],"hostname":"","slot":{"name":"","state":""},"release":{"version":"","kubernetes":"","kernel":"","build_time":0},` +
 		`"uptime_s":0,"phases":[],"processes":[],"addresses":[],"timeline":[]}`
 	if got, err := json.Marshal(Status{}); err != nil || string(got) != empty {
 		t.Errorf("empty JSON\n%s, %v; want\n%s", got, err, empty)

@@ -1,76 +1,91 @@
 package status
 
-import "testing"
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
 
-func TestVerdict(t *testing.T) {
+	"github.com/cairn-os/cairn/pkg/problem"
+)
+
+var now = time.Date(2027, 1, 8, 12, 0, 0, 0, time.UTC)
+
+func TestConclude(t *testing.T) {
+	type codes = []problem.Code
 	ready := func(name string) Process { return Process{Name: name, State: "ready"} }
-	node := &Node{Name: "till-1", Ready: true, Reason: "KubeletReady"}
-	for want, s := range map[string]Status{
-		"Healthy.": {
+	process := func(p Process) Status { return Status{UptimeS: 200, Processes: []Process{p}} }
+	node, unreachable := &Node{Name: "till-1", Ready: true, Reason: "KubeletReady"}, &Node{Reason: Unreachable, Message: "i/o timeout"}
+	nodeCheck := &Health{Failing: []FailedCheck{{NodeCheck, "not Ready"}}}
+	starting := []Process{{Name: "node", State: "starting", SinceS: 19}}
+	for _, tt := range []struct {
+		name    string
+		status  Status
+		want    codes
+		verdict string // a part of it
+	}{
+		{"healthy, with a spare port and an unplugged modem", Status{
 			Processes: []Process{{Name: "join", State: "done", LastExit: "exit status 0"}, ready("store")}, Node: node,
 			Store: &Store{Healthy: true}, Health: &Health{Healthy: true}, Config: &Config{Generation: 1},
-			// A spare port, a shop that is offline, and an unplugged modem.
 			Interfaces: Interfaces{{Name: "eth0"}, {Name: "eth1", Carrier: true, Gateway: "10.0.0.1"}, {Name: "lte", Missing: true}},
-		},
-		"Unhealthy: the network is down: eth0 has no carrier; wlan0 has no carrier. Check the cable and the switch, or the Wi-Fi.": {
-			Interfaces: Interfaces{{Name: "eth0"}, {Name: "wlan0", WiFi: true}}, Node: &Node{Reason: "Unreachable"},
-		},
-		"Unhealthy: the network is down: enp3s0 is not found. Compare the config file with `ip link`, and see `cairnctl help network`.": {
-			Interfaces: Interfaces{{Name: "enp3s0", Missing: true}},
-		},
-		"Unhealthy: the network is down: eth0 has no carrier; lte is not found. Check the cable and the switch, or the Wi-Fi.": {
-			Interfaces: Interfaces{{Name: "eth0"}, {Name: "lte", Missing: true}},
-		},
-		"Unhealthy for 35s: node does not answer. Init restarts it after a minute.": {
-			UptimeS: 100, Processes: []Process{ready("store"), {Name: "node", State: Silent, SinceS: 65}},
-			Node: &Node{Reason: "KubeletAway", Message: "the process node is silent"}, Health: &Health{Text: "node: not Ready"},
-		},
-		"Unhealthy for 3m: control does not answer, because it waits for a CPU. The machine is overloaded: `top` shows by what.": {
-			UptimeS: 300, Processes: []Process{{Name: "control", State: Silent, SinceS: 120, Starved: true}},
-		},
-		"Unhealthy for 3m: store is starting: no-leader: start the other servers. See `cairnctl logs store` if that lasts.": {
-			UptimeS: 200, Processes: []Process{{Name: "store", State: "starting", SinceS: 20, Message: "no-leader:  start the\nother servers."}, {Name: "control", State: "waiting"}},
-		},
-		"Unhealthy for 10s: join is starting. The machine has just booted: wait a minute. See `cairnctl logs join` if that lasts.": {
-			UptimeS: 29, Processes: []Process{{Name: "join", State: "starting", SinceS: 19}},
-		},
-		"Unhealthy for 3m: join is starting. See `cairnctl logs join` if that lasts.": {
-			UptimeS: 200, Processes: []Process{{Name: "join", State: "starting", SinceS: 19}},
-		},
-		"Unhealthy for 5s: control is starting again; it ended before: hung, killed by SIGKILL. See `cairnctl logs control` if that lasts.": {
-			UptimeS: 200, Processes: []Process{{Name: "control", State: "starting", SinceS: 195, LastExit: "hung, killed by SIGKILL"}},
-		},
-		"Unhealthy for 1s: control ended: exit status 1. Init starts it again. See `cairnctl logs control`.": {
-			UptimeS: 200, Processes: []Process{{Name: "control", State: "backoff", SinceS: 199, LastExit: "exit status 1"}},
-		},
-		"Unhealthy: Cairn is not installed: /dev/sda is not blank. See `cairnctl help install`.": {
-			Config: &Config{Idle: IdleInstaller}, Processes: []Process{ready("cairnd"), {Name: "install", State: "backoff", Message: "/dev/sda is not blank"}},
-		},
-		"Unhealthy for 2d: sshd was stopped. Start it with `cairnctl start sshd`.": {
-			UptimeS: 180000, Processes: []Process{{Name: "sshd", State: "stopped", SinceS: 100}},
-		},
-		"Unhealthy: the store: follower, no quorum. See `cairnctl store status`.": {
-			Store: &Store{Text: "follower, no quorum"}, Node: &Node{Reason: "Unreachable"},
-			Processes: []Process{{Name: "control", State: "ready", Message: "default objects not checked: no quorum"}},
-		},
-		"Unhealthy: control warns: default objects not checked: denied by a webhook. See `cairnctl logs control`.": {
-			Node: node, Processes: []Process{ready("store"), {Name: "control", State: "ready", Message: "default objects not checked: denied by a webhook"}},
-		},
-		"Unhealthy for 5h: no API server answers: i/o timeout. See `cairnctl status` on the servers. " + reconnectAdvice: {
-			UptimeS: 20000, Node: &Node{Reason: "Unreachable", Message: "i/o timeout", LastReadyS: 2000},
-		},
-		"Unhealthy: the Node is not Ready: KubeletNotReady: no CNI. See `cairnctl logs node`.": {
-			Node: &Node{Reason: "KubeletNotReady", Message: "no CNI"}, Health: &Health{Text: "node: not Ready"},
-		},
-		"Unhealthy: a check fails: till: exit status 1. See `cairnctl help troubleshooting`.": {
-			Node: node, Health: &Health{Text: "till: exit status 1"},
-		},
-		"Unhealthy: the configuration is wrong, and an earlier one is in use. Fix the errors below, and restart the machine.": {
-			Node: node, Config: &Config{Generation: 7, Problem: "config.yaml:2: hostnam"},
-		},
+		}, nil, "Healthy."},
+		{"no cable", Status{Interfaces: Interfaces{{Name: "eth0"}, {Name: "wlan0", WiFi: true}}, Node: unreachable},
+			codes{problem.NetworkDown, problem.APIUnreachable}, "eth0 has no carrier; wlan0 has no carrier. Check the cable"},
+		{"no card", Status{Interfaces: Interfaces{{Name: "enp3s0", Missing: true}}}, codes{problem.NetworkDown}, "enp3s0 is not found. Compare the config file"},
+		{"hangs", Status{UptimeS: 100, Processes: []Process{{Name: "node", State: Silent, SinceS: 65}}, Node: &Node{Reason: "KubeletAway"}, Health: nodeCheck},
+			codes{problem.ProcessHung, problem.NodeNotReady}, "Unhealthy for 35s: process node: it does not answer. Init restarts it after a minute."},
+		{"overloaded", process(Process{Name: "control", State: Silent, Starved: true}), codes{problem.ProcessStarved}, "`top`"},
+		{"waits", Status{UptimeS: 200, Processes: []Process{
+			{Name: "store", State: "starting", SinceS: 20, Message: "no-leader:  start the\nother servers."}, {Name: "control", State: "waiting"},
+		}}, codes{problem.ProcessStarting, problem.ProcessStarting}, "for 3m: process store: it is starting: no-leader: start the other servers. See"},
+		{"just booted", Status{UptimeS: 29, Processes: starting}, codes{problem.ProcessStarting}, "wait a minute"},
+		{"starts slowly", process(starting[0]), codes{problem.ProcessStarting}, "it is starting. See `cairnctl logs node`"},
+		{"an agent boots without a server", Status{
+			UptimeS: 29, Role: RoleAgent, Processes: starting, Node: unreachable, Links: []Link{{"10.0.0.1:6443", "dial tcp: no route to host"}},
+		}, codes{problem.ServersUnreachable, problem.ProcessStarting, problem.APIUnreachable}, "no server answers at 10.0.0.1:6443: no route to host"},
+		{"an agent has not tried yet", Status{Role: RoleAgent, Processes: starting, Node: &Node{}, Links: []Link{{"a", Connecting}}},
+			codes{problem.ProcessStarting, problem.NodeNotReady}, "wait a minute"},
+		{"one of two servers is off", Status{Role: RoleAgent, Node: node, Links: []Link{{"a", "i/o timeout"}, {"b", ""}}}, codes{problem.RemoteLinkDown}, "Healthy."},
+		{"crashed", process(Process{Name: "control", State: "backoff", LastExit: "exit status 1", Failures: 1, LastError: "bad flag"}),
+			codes{problem.ProcessCrashing}, "it has ended (exit status 1): bad flag"},
+		{"starts after a crash", process(Process{Name: "control", State: "starting", LastExit: "exit status 1", Failures: 1, LastError: "bad flag"}),
+			codes{problem.ProcessCrashing}, "bad flag"},
+		{"ready between crashes", process(Process{Name: "dns", State: "ready", ReadyS: 195, Failures: 4}), codes{problem.ProcessCrashing}, "4 times"},
+		{"recovered from crashes", process(Process{Name: "dns", State: "ready", ReadyS: 100, Failures: 4}), nil, "Healthy."},
+		{"stopped", process(Process{Name: "sshd", State: "stopped"}), codes{problem.ProcessStopped}, "`cairnctl start sshd`"},
+		{"32 bits", process(Process{Name: "control", State: "ready", AddressPercent: 90}), codes{problem.AddressSpaceLow}, "90%"},
+		{"installer", Status{Config: &Config{Idle: IdleInstaller}, Processes: []Process{{Name: "install", State: "backoff", Message: "/dev/sda is not blank"}}},
+			codes{problem.NotInstalled, problem.ProcessCrashing}, "Cairn is not installed: /dev/sda is not blank"},
+		{"no quorum", Status{Store: &Store{Text: "follower, no quorum"}, Node: unreachable, Processes: []Process{{Name: "control", State: "ready", Message: "busy"}}},
+			codes{problem.StoreNoQuorum, problem.APIUnreachable, problem.ProcessDegraded}, "the store: follower, no quorum"},
+		{"a voter is off", Status{Store: &Store{Healthy: true, Offline: []string{"b"}}}, codes{problem.StoreVoterOffline}, "Healthy."},
+		{"cut off for long", Status{UptimeS: 20000, Node: &Node{Reason: Unreachable, LastReadyS: 2000}}, codes{problem.APIUnreachable}, "for 5h"},
+		{"a probe fails", Status{Node: node, Health: &Health{Failing: []FailedCheck{{"probe till", "ended with 1"}}}},
+			codes{problem.HealthCheckFailed}, "check probe till: ended with 1"},
+		{"Ready since the last check", Status{Node: node, Health: nodeCheck}, nil, "Healthy."},
+		{"earlier config", Status{Config: &Config{Generation: 7, Problem: "config.yaml:2: hostnam"}}, codes{problem.ConfigInvalid}, "an earlier one is in use"},
+		{"no config", Status{Config: &Config{Idle: IdleWrong, Problem: "config.yaml:2: hostnam"}}, codes{problem.ConfigUnusable}, "joins no cluster"},
+		{"broken disk", Status{Node: node, DataDisk: "it has an error", DataDiskFailed: true}, codes{problem.DataDiskFailed}, "replace the disk"},
+		{"warnings come last", Status{
+			Drivers: &Drivers{Missing: []MissingDriver{{Set: "sound"}}}, DataDisk: "repaired", Rollback: "1.1", Backup: &Backup{Overdue: true},
+		}, codes{problem.BackupOverdue, problem.DataDiskRepaired, problem.UpgradeRolledBack, problem.DriverMissing}, "overdue"},
 	} {
-		if got := s.Judge().String(); got != want {
-			t.Errorf("Judge(%+v)\n     = %s\nwant   %s", s, got, want)
+		s := tt.status
+		s.Conclude(now)
+		if got := s.Problems.Codes(); !slices.Equal(got, tt.want) {
+			t.Errorf("%s: codes %v; want %v", tt.name, got, tt.want)
 		}
+		if !strings.Contains(s.Verdict.String(), tt.verdict) {
+			t.Errorf("%s: verdict %q; want %q in it", tt.name, s.Verdict, tt.verdict)
+		}
+	}
+}
+
+func TestReportedCausesComeFirst(t *testing.T) {
+	s := Status{Node: &Node{Reason: Unreachable}}
+	s.Conclude(now, problem.WorkloadDown.New("Deployment shop/till", "down"), problem.DataDiskFailed.New("", "broken").From(now.Add(-time.Hour)))
+	want := []problem.Code{problem.DataDiskFailed, problem.APIUnreachable, problem.WorkloadDown}
+	if got := s.Problems.Codes(); !slices.Equal(got, want) || s.Verdict.Code != want[0] || s.Verdict.ForS != 3600 {
+		t.Errorf("codes %v, verdict %+v; want %v, the first since an hour", got, s.Verdict, want)
 	}
 }

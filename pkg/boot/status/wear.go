@@ -18,15 +18,19 @@ type DiskWear struct {
 	ReserveLow  bool   `json:"reserve_low,omitempty"` // it has used up most of its spare blocks
 }
 
+func (d DiskWear) used() string {
+	text := fmt.Sprintf("has used %d%% of its rated life", d.UsedPercent)
+	if d.ReserveLow {
+		text += ", and most of its spare blocks"
+	}
+	return text
+}
+
 // Lines describes w for people.
 func (w *Wear) Lines() []string {
 	var lines []string
 	for _, d := range w.Disks {
-		line := fmt.Sprintf("%s has used %d%% of its rated life", d.Name, d.UsedPercent)
-		if d.ReserveLow {
-			line += ", and most of its spare blocks: replace it"
-		}
-		lines = append(lines, line)
+		lines = append(lines, d.Name+" "+d.used())
 	}
 	if w.Error != "" {
 		lines = append(lines, "unknown: "+strings.ReplaceAll(w.Error, "\n", "; "))

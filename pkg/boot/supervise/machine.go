@@ -75,27 +75,28 @@ const (
 
 // machine is the state of one service. All times are since power-on. The Supervisor's lock guards it.
 type machine struct {
-	svc      Service
-	state    State
-	then     afterStop     // for Stopping
-	down     bool          // the whole supervisor is stopping: nothing may start again
-	disabled bool          // the configuration does not ask for the service
-	deadline time.Duration // when tick must act; 0: never
-	pid      int           // not 0 in Starting, Ready and Stopping only
-	killed   bool          // SIGKILL was sent in this Stopping
-	hung     bool          // the watchdog led to this Stopping
-	failures int           // in a row
-	starts   int
-	started  time.Duration
-	ready    time.Duration // 0: not ready
-	heard    time.Duration // the last sign of life of a Ready process
-	blocked  time.Duration // when it was last seen to wait for a disk
-	queued   time.Duration // when it was last seen to wait for a CPU
-	looked   time.Duration // the last tick
-	lastExit string
-	message  string        // the last STATUS= of the process
-	told     string        // the last message on the console
-	mayTell  time.Duration // when the next message may go to the console
+	svc       Service
+	state     State
+	then      afterStop     // for Stopping
+	down      bool          // the whole supervisor is stopping: nothing may start again
+	disabled  bool          // the configuration does not ask for the service
+	deadline  time.Duration // when tick must act; 0: never
+	pid       int           // not 0 in Starting, Ready and Stopping only
+	killed    bool          // SIGKILL was sent in this Stopping
+	hung      bool          // the watchdog led to this Stopping
+	failures  int           // in a row
+	starts    int
+	started   time.Duration
+	ready     time.Duration // 0: not ready
+	heard     time.Duration // the last sign of life of a Ready process
+	blocked   time.Duration // when it was last seen to wait for a disk
+	queued    time.Duration // when it was last seen to wait for a CPU
+	looked    time.Duration // the last tick
+	lastExit  string
+	message   string        // the last STATUS= of the process
+	lastError string        // the message of the last run that ended by itself
+	told      string        // the last message on the console
+	mayTell   time.Duration // when the next message may go to the console
 }
 
 // satisfied reports whether the services that depend on this one may start.
@@ -122,6 +123,7 @@ func (m *machine) dependenciesReady() ([]action, error) {
 
 // start moves to Starting; spawned or spawnFailed must follow before any other event.
 func (m *machine) start() []action {
+	m.lastError = m.lastWords()
 	m.state, m.deadline, m.ready, m.killed, m.hung, m.message = Starting, 0, 0, false, false, ""
 	return []action{{kind: actStart}}
 }
@@ -241,6 +243,14 @@ func (m *machine) silent() bool { return m.silence() > m.svc.Watchdog/3 }
 func (m *machine) look(now time.Duration) {
 	m.heard = min(now, m.heard+max(0, now-m.looked-2*maxNap))
 	m.looked = now
+}
+
+// lastWords returns what the last run said before it ended by itself. That may arrive after its end.
+func (m *machine) lastWords() string {
+	if m.state == Backoff {
+		return m.message
+	}
+	return m.lastError
 }
 
 // said handles STATUS= of the main process, which mostly says why it is not ready. The console shows it, too: at most

@@ -134,7 +134,7 @@ func (u *unit) describe() status.Process {
 	m := u.m
 	p := status.Process{
 		Name: m.svc.Name, State: string(m.state), SinceS: status.InSeconds(u.since), PID: m.pid, Restarts: max(0, m.starts-1),
-		LastExit: m.lastExit, Message: m.message, Log: u.out.path, Starved: m.starved(),
+		LastExit: m.lastExit, Message: m.message, Log: u.out.path, Starved: m.starved(), Failures: m.failures, LastError: m.lastWords(),
 	}
 	if m.silent() {
 		p.State, p.SinceS = status.Silent, status.InSeconds(m.heard)

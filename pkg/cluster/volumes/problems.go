@@ -8,10 +8,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // Problem keeps the pods of a claim from starting.
 type Problem struct {
+	Code   problem.Code
 	Text   string // names the claim
 	Advice string // has the command that resolves it
 }
@@ -21,7 +24,7 @@ func (l List) Problems() []Problem {
 	var all []Problem
 	dirs, err := l.Scan()
 	if err != nil {
-		all = append(all, Problem{"the volumes cannot be read: " + err.Error(), "Check their disk."})
+		all = append(all, Problem{problem.VolumeUnreadable, "the volumes cannot be read: " + err.Error(), "Check their disk."})
 	}
 	for _, v := range l.Volumes {
 		if p, found := l.problemOf(v, dirs); found {
@@ -31,6 +34,7 @@ func (l List) Problems() []Problem {
 	for _, claim := range l.Waiting {
 		if d, found := Predecessor(dirs, claim); found {
 			all = append(all, Problem{
+				problem.VolumeHasOldFiles,
 				fmt.Sprintf("the new claim %s waits, because this machine has files of an earlier claim with that name", claim),
 				fmt.Sprintf("Run `cairnctl volumes restore %s` to use them, or `cairnctl volumes create-empty %s` to start without them.", d.ID, claim),
 			})
@@ -46,12 +50,14 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 	here := slices.IndexFunc(dirs, func(d Directory) bool { return d.State == Elsewhere && d.Name == v.Name })
 	if here >= 0 && (v.NodeGone || !isShared(v.Path)) {
 		return Problem{
+			problem.VolumeMisplaced,
 			fmt.Sprintf("this machine has the directory of the volume %s, which is bound to the node %s", v.ClaimName(), v.Node),
 			l.adviceForStray(v),
 		}, true
 	}
 	if d, kept := Predecessor(dirs, v.ClaimName()); kept {
 		return Problem{
+			problem.VolumeHasOldFiles,
 			fmt.Sprintf("the claim %s has a new volume on %s, but this machine has files of an earlier claim with that name", v.ClaimName(), v.Node),
 			fmt.Sprintf("To use them, begin with `cairnctl volumes move %s %s` on a server. To delete them, run `cairnctl volumes remove %s`.", v.ClaimName(), l.Node, d.ID),
 		}, true
@@ -59,6 +65,7 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 	if !v.NodeGone {
 		return p, false
 	}
+	p.Code = problem.VolumeNodeGone
 	p.Text = fmt.Sprintf("the volume %s is on the node %s, which does not exist any more", v.ClaimName(), v.Node)
 	p.Advice = fmt.Sprintf("Let the machine with its disk join. If the disk is lost, run `cairnctl volumes create-empty %s`.", v.ClaimName())
 	if !v.MadeByProvisioner() {
@@ -85,8 +92,9 @@ func (l List) missing(v Volume, dirs []Directory) (p Problem, found bool) {
 		return p, false
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		return Problem{fmt.Sprintf("the volume %s cannot be read: %v", v.ClaimName(), err), "Check its disk."}, true
+		return Problem{problem.VolumeUnreadable, fmt.Sprintf("the volume %s cannot be read: %v", v.ClaimName(), err), "Check its disk."}, true
 	}
+	p.Code = problem.VolumeMissing
 	p.Text = fmt.Sprintf("the directory of the volume %s is missing on this machine", v.ClaimName())
 	createEmpty := fmt.Sprintf("`cairnctl volumes create-empty %s`", v.ClaimName())
 	d, kept := Predecessor(dirs, v.ClaimName())

@@ -21,6 +21,8 @@ const (
 	Dir = layout.VolumesDir
 	// ListPath is where the process node keeps the List.
 	ListPath = layout.NodeDir + "/volumes.json"
+	// Provisioner is the name of the provisioner, as in k3s.
+	Provisioner = "rancher.io/local-path"
 	// BackupAnnotation puts a claim's files into backups if its value is "true".
 	BackupAnnotation = "cairn-os.io/backup"
 )

@@ -52,7 +52,7 @@ type daemon struct {
 }
 
 // runDaemon runs one of the long-running parts until SIGTERM or SIGINT.
-func runDaemon(log *slog.Logger, name string, args []string) error {
+func runDaemon(log *slog.Logger, name string, args []string) (err error) {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	path := flags.String("config", sources.Effective, "effective configuration of the machine")
 	if err := flags.Parse(args); err != nil {
@@ -65,6 +65,11 @@ func runDaemon(log *slog.Logger, name string, args []string) error {
 	if err != nil {
 		return err
 	}
+	defer func() {
+		if err != nil {
+			d.status(err.Error()) // the status shows why the process has ended
+		}
+	}()
 	d.problems = problem.NewBoard(problem.Dir, name, log)
 	ctx, cancel := signal.NotifyContext(context.Background(), unix.SIGTERM, unix.SIGINT)
 	defer cancel()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/linux/childerror"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
+	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 )
 
@@ -28,6 +29,7 @@ func main() {
 	if err := run(ctx, os.Args[1:], t); err != nil && !errors.Is(err, flag.ErrHelp) {
 		if !parent.Send(err) {
 			fmt.Fprintln(os.Stderr, "cairn-store:", err)
+			notify.GiveUp(err)
 		}
 		os.Exit(1)
 	}

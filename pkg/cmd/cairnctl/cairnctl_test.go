@@ -19,6 +19,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 var rewrite = flag.Bool("update", false, "rewrite the golden files")
@@ -106,16 +107,18 @@ func TestStatus(t *testing.T) {
 		t.Fatalf("exit code %d, %q", code, errs)
 	}
 	golden(t, "status.txt", out)
+	out, _, _ = cairnctl(t, p, "status", "--verbose")
+	golden(t, "status-verbose.txt", out)
 
 	out, _, code = cairnctl(t, p, "status", "--output", "json")
 	var got status.Status
 	if err := json.Unmarshal([]byte(out), &got); err != nil || code != exitFailed {
 		t.Fatalf("exit code %d, %v in %s", code, err, out)
 	}
-	if got.Verdict == nil || got.Verdict.Problem != "control ended: killed by SIGKILL" {
+	if got.Verdict == nil || got.Verdict.Code != problem.ProcessCrashing {
 		t.Errorf("verdict %+v; want the process that ended", got.Verdict)
 	}
-	got.Verdict = nil
+	got.Verdict, got.Problems = nil, nil
 	want := example()
 	want.Hardware = status.Hardware{Serial: "PF25", TemperatureC: new(54.2), MemoryBytes: 2 << 30, MemoryFreeBytes: 512 << 20}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -152,7 +155,7 @@ func TestStatusOfHangingDaemon(t *testing.T) {
 	defer l.Close()
 	out, errs, code := cairnctl(t, serveInit(t, dir, healthy{}), "status")
 	first, rest, _ := strings.Cut(out, "\n")
-	if want := "Unhealthy: cairnd does not answer. Init restarts it after a minute."; code != exitFailed || first != want {
+	if want := "Unhealthy: process cairnd: it does not answer. Init restarts it after a minute. [ProcessHung]"; code != exitFailed || first != want {
 		t.Errorf("exit code %d, %q, %s; want %q", code, first, errs, want)
 	}
 	if !strings.Contains(rest, "unknown: cairnd does not answer") {
@@ -176,7 +179,7 @@ func (warning) Status() status.Status {
 
 func TestStatusShowsWarningOfReadyProcess(t *testing.T) {
 	out, _, code := cairnctl(t, serveInit(t, t.TempDir(), warning{}), "status")
-	want := regexp.MustCompile(`(?s)^Unhealthy: control warns: default objects not checked.*WARNING\ncontrol +default objects not checked\n`)
+	want := regexp.MustCompile(`^Unhealthy: process control: default objects not checked.*\[ProcessDegraded\]\n`)
 	if code != exitFailed || !want.MatchString(out) {
 		t.Errorf("exit code %d; want %d and the warning in\n%s", code, exitFailed, out)
 	}

@@ -174,7 +174,7 @@ func TestControlPlaneDownNamesTheCause(t *testing.T) {
 	p, _ := world(t)
 	p.control = filepath.Join(t.TempDir(), "control.sock")
 	_, stderr, code := cairnctl(t, p, "token", "create")
-	if want := "the control plane does not answer. Unhealthy: control ended: killed by SIGKILL."; code != exitFailed || !strings.Contains(stderr, want) {
+	if want := "the control plane does not answer. Unhealthy: process control: it has ended (killed by SIGKILL)."; code != exitFailed || !strings.Contains(stderr, want) {
 		t.Errorf("exit %d, %q; want %q", code, stderr, want)
 	}
 }

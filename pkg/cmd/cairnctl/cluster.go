@@ -68,8 +68,11 @@ func clusterProblems(s controlapi.Cluster) []string {
 			wrong = append(wrong, fmt.Sprintf("certificate %s of %s has expired", c.Name, c.Node))
 		}
 	}
-	if v := s.Workloads.Judge(); !v.Healthy {
-		wrong = append(wrong, v.Problem)
+	if failing := s.Workloads.Problems; len(failing) > 0 {
+		wrong = append(wrong, failing[0].Object+": "+failing[0].Text)
+	}
+	if s.Workloads.Error != "" {
+		wrong = append(wrong, s.Workloads.Error)
 	}
 	return wrong
 }
@@ -77,7 +80,7 @@ func clusterProblems(s controlapi.Cluster) []string {
 func printCluster(w io.Writer, s controlapi.Cluster) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	if len(s.Store.Members) > 0 {
-		fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Store.Quorum), votersText(s.Store))
+		fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Store.Quorum), s.Store.VotersText())
 		fmt.Fprintf(t, "Leader\t%s\n", memberName(s.Store, s.Store.Leader))
 		fmt.Fprintf(t, "Snapshot\t%s\n", snapshotText(s.Store))
 	}
@@ -111,7 +114,8 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, c.Node, span(c.Left))
 	}
-	printWorkloads(t, &s.Workloads)
+	printFindings(t, "WORKLOADS THAT FAIL", s.Workloads.Problems)
+	printFindings(t, "WARNINGS ABOUT WORKLOADS", s.Workloads.Warnings)
 	for i, p := range s.Problems {
 		if i == 0 {
 			fmt.Fprint(t, "\nPROBLEMS\n")
@@ -135,6 +139,22 @@ func printNodes(w io.Writer, nodes []controlapi.Node) {
 			k.Kubelet, dash(k.Version != "", k.Version), dash(k.Architecture != "", k.Architecture), strings.Join(k.Addresses, ","), span(k.Age))
 	}
 	printFindings(w, "UNHEALTHY MACHINES", unhealthy)
+}
+
+// maxFindings is how many lines of one kind the text has. JSON has all.
+const maxFindings = 20
+
+func printFindings(w io.Writer, title string, all []status.Finding) {
+	if len(all) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "\n%s\n", title)
+	for _, f := range all[:min(len(all), maxFindings)] {
+		fmt.Fprintln(w, f)
+	}
+	if more := len(all) - maxFindings; more > 0 {
+		fmt.Fprintf(w, "and %d more; `--output json` shows all\n", more)
+	}
 }
 
 func serverName(v controlapi.Server) string {

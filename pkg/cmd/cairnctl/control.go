@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/remote"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
 // askControl returns what ask gets from this server's control plane.
@@ -22,7 +23,7 @@ func askControl[T any](ctx context.Context, n node, ask func(*controlapi.Client,
 	defer c.Close()
 	c.Operator = operatorName(os.Getenv)
 	answer, err := ask(c, ctx)
-	if !down(err) {
+	if !socketapi.Down(err) {
 		return answer, explain(err)
 	}
 	st, nodeErr := n.status(ctx)

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
@@ -56,23 +55,4 @@ func recoveryKeyCommand(n node) *cobra.Command {
 		return encryption.NoteFetched(filepath.Join(n.root, encryption.Dir))
 	}
 	return cmd
-}
-
-// describeEncryption says whether and how the data partition is encrypted.
-func (n node) describeEncryption() status.Encryption {
-	by, err := os.ReadFile(filepath.Join(n.root, sources.Unlocked))
-	if err != nil {
-		return status.Encryption{}
-	}
-	dir := filepath.Join(n.root, encryption.Dir)
-	e := status.Encryption{On: true, UnlockedBy: string(by), RecoveryKeyUnfetched: !encryption.Fetched(dir)}
-	state, err := encryption.Load(dir)
-	if err != nil {
-		e.Error = err.Error()
-	}
-	e.TPM = state.TPM != nil
-	for _, b := range state.Tang {
-		e.Tang = append(e.Tang, b.URL)
-	}
-	return e
 }

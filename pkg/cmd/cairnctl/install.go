@@ -11,7 +11,6 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
@@ -72,7 +71,7 @@ func installCommand(n node) *cobra.Command {
 // reportToInit returns err. If init runs this command, it also shows err in the status.
 func reportToInit(err error) error {
 	if err != nil {
-		_, _ = daemon.SdNotify(false, notify.Status(err.Error())) // the console has it, too
+		notify.GiveUp(err)
 	}
 	return err
 }

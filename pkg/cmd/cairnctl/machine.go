@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
-	control "github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -15,7 +14,7 @@ import (
 
 func ownPaths() paths {
 	return paths{
-		daemon: machineapi.Path, init: initctl.Path, logs: logfile.Dir, control: control.Socket, agent: control.NodeSocket,
+		daemon: machineapi.Path, init: initctl.Path, logs: logfile.Dir, control: layout.ControlSocket, agent: layout.NodeSocket,
 		store: storeapi.Socket, storeProgram: layout.CairnStore, storeDir: storeapi.Dir, resolvConf: "/etc/resolv.conf", root: "/",
 	}
 }

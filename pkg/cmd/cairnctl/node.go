@@ -8,36 +8,20 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/socketapi"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
 
-const (
-	askTimeout = 20 * time.Second
-	// daemonTimeout and initTimeout bound the question for the status: cairnd may hang, and a person waits.
-	daemonTimeout = 3 * time.Second
-	initTimeout   = 1500 * time.Millisecond
-)
+const askTimeout = 20 * time.Second
 
 // node is the machine that cairnctl runs on. Requests go to cairnd, or to init if cairnd is down.
 type node struct{ paths }
-
-// down reports whether nobody listens on a socket. Then the caller may ask somebody else.
-func down(err error) bool {
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ECONNREFUSED)
-}
-
-// timedOut reports whether an answer did not come in time.
-func timedOut(err error) bool {
-	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
-}
 
 // explain adds to an error what its reader can do.
 func explain(err error) error {
@@ -46,32 +30,24 @@ func explain(err error) error {
 		return nil
 	case errors.Is(err, fs.ErrPermission):
 		return fmt.Errorf("%w (are you root?)", err)
-	case down(err):
+	case socketapi.Down(err):
 		return fmt.Errorf("%w: if cairnd or the machine is restarting, try again; "+
 			"on a workstation, run cairnctl on the node itself, or give --node NAME: %w", errUnreachable, err)
-	case timedOut(err):
+	case socketapi.TimedOut(err):
 		return fmt.Errorf("no answer in time: see 'cairnctl status', and check with 'top' whether the machine is overloaded (%w)", err)
 	}
 	return err
 }
 
+func (n node) inspector() *inspect.Inspector {
+	return inspect.New(inspect.Paths{
+		Root: n.root, ResolvConf: n.resolvConf, Daemon: n.daemon, Init: n.init, Store: n.store, Control: n.control, Node: n.agent,
+	})
+}
+
 // status is the machine's status by cairnd. If cairnd is down or hangs, it is init's part.
 func (n node) status(ctx context.Context) (status.Status, error) {
-	asking, cancel := context.WithTimeout(ctx, daemonTimeout)
-	defer cancel()
-	st, err := machineapi.NewClient(n.daemon).Status(asking)
-	hangs := timedOut(err)
-	if !hangs && !down(err) {
-		return st, explain(err)
-	}
-	asking, cancel = context.WithTimeout(ctx, initTimeout)
-	defer cancel()
-	st, err = initctl.Client{Path: n.init}.Status(asking)
-	for i, p := range st.Processes {
-		if hangs && p.Name == "cairnd" && p.State == "ready" {
-			st.Processes[i].State, st.Processes[i].SinceS = status.Silent, 0 // init has not noticed it yet
-		}
-	}
+	st, err := n.inspector().Basic(ctx)
 	return st, explain(err)
 }
 
@@ -83,7 +59,7 @@ func (n node) do(ctx context.Context, req initctl.Request) error {
 	if !aboutDaemon {
 		err = machineapi.NewClient(n.daemon).Do(ctx, req)
 	}
-	if aboutDaemon || down(err) {
+	if aboutDaemon || socketapi.Down(err) {
 		err = initctl.Client{Path: n.init}.Do(ctx, req)
 	}
 	if req.Verb.ShutsDown() && initctl.HungUp(err) {
@@ -95,7 +71,7 @@ func (n node) do(ctx context.Context, req initctl.Request) error {
 // logs prints a process's log. If cairnd is down, it reads the file itself: then somebody wants to see cairnd's log.
 func (n node) logs(ctx context.Context, w io.Writer, process string, opt logfile.Options) error {
 	err := machineapi.NewClient(n.daemon).Logs(ctx, w, process, opt)
-	if !down(err) {
+	if !socketapi.Down(err) {
 		return explain(err)
 	}
 	direct := logfile.Copy(ctx, w, n.paths.logs, process, opt)

@@ -6,19 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/netip"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/discovery"
-	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
@@ -50,57 +45,11 @@ func reconnectCommand(n node) *cobra.Command {
 		fmt.Fprintf(cmd.OutOrStdout(), "Looking for the cluster at %s, for up to %s.\n", strings.Join(hosts, ", "), *limit)
 		ctx, cancel := context.WithTimeout(cmd.Context(), *limit)
 		defer cancel()
-		if retry.Poll(ctx, time.Second, n.reachesCluster) != nil {
+		if retry.Poll(ctx, time.Second, n.inspector().ReachesCluster) != nil {
 			return errors.New("the cluster does not answer yet: check the address, and that enough of its servers run and reach each other")
 		}
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), "This machine has reached its cluster.")
 		return err
 	}
 	return cmd
-}
-
-func (n node) reachesCluster(ctx context.Context) bool {
-	st, err := n.status(ctx)
-	st.Store = n.describeStore(ctx)
-	return err == nil && !cutOff(st)
-}
-
-// cutOff reports whether a machine reaches no API server, or a witness no quorum.
-func cutOff(st status.Status) bool {
-	if st.Node != nil {
-		return st.Node.Reason == "Unreachable"
-	}
-	return st.Store != nil && !st.Store.Healthy
-}
-
-// serversElsewhere returns the addresses at which a machine that is cut off knows its servers, if none of them is in one of its
-// networks. After a new router that is so.
-func (n node) serversElsewhere(st status.Status) []string {
-	if !cutOff(st) {
-		return nil
-	}
-	path := filepath.Join(n.root, membership.Path)
-	servers, err := balancer.Kept(filepath.Join(filepath.Dir(path), balancer.FileName))
-	if m, loadErr := membership.Load(path); err != nil && loadErr == nil { // a witness has no balancer
-		servers = m.Servers
-	}
-	if st.Role == string(membership.Server) && len(servers) < 2 { // it needs nobody
-		return nil
-	}
-	var elsewhere []string
-	for _, server := range servers {
-		host, _, _ := net.SplitHostPort(server)
-		address, err := netip.ParseAddr(host)
-		near := slices.ContainsFunc(st.Addresses, func(own status.Address) bool {
-			network, _ := netip.ParsePrefix(own.Prefix)
-			return network.Contains(address)
-		})
-		if near {
-			return nil
-		}
-		if err == nil {
-			elsewhere = append(elsewhere, host)
-		}
-	}
-	return elsewhere
 }

@@ -15,88 +15,78 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/config/redact"
-	"github.com/cairn-os/cairn/pkg/machine/hardware"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
+
+const statusLong = `Show whether the machine is healthy, its problems with their remedies, and the main facts. A server also shows the problems of the
+cluster's machines, manifests, charts and workloads, and an agent those of its own pods. "cairnctl help problems" lists all codes.
+
+The exit code is 1 if a problem is an error.`
 
 func statusCommand(n node) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "status",
-		Short: "Show whether the machine is healthy, then slot, release, node, processes and boot phases",
-		Long: "Show whether the machine is healthy, then slot, release, node, processes and boot phases. A server also shows the manifests, charts\n" +
-			"and pods of the cluster that fail, and an agent its own pods. The exit code is 1 if something is wrong.",
-		Example: "  cairnctl status\n  cairnctl status --output json | jq .node.ready",
+		Use: "status", Short: "Show whether the machine is healthy, and what to do about its problems", Long: statusLong,
+		Example: "  cairnctl status\n  cairnctl status --verbose\n  cairnctl status --output json | jq -r '.problems[].code'",
 		Args:    usage(cobra.NoArgs),
 	}
+	verbose := cmd.Flags().BoolP("verbose", "v", false, "show all problems, the hardware, the processes, the phases of the boot and its timeline")
 	return show(cmd, func(ctx context.Context, _ []string) (status.Status, error) {
-		st, err := n.judged(ctx)
-		if err == nil && !st.Verdict.Healthy {
+		st, err := n.inspector().Full(ctx)
+		if err != nil {
+			return st, explain(err)
+		}
+		if !st.Verdict.Healthy {
 			err = finding{errShown}
 		}
 		return st, err
-	}, printStatus)
+	}, func(w io.Writer, st status.Status) error { return printStatus(w, st, *verbose) })
 }
 
-// judged is the machine's status with the store's and the verdict.
-func (n node) judged(ctx context.Context) (status.Status, error) {
-	store := make(chan *status.Store, 1)
-	go func() { store <- n.describeStore(ctx) }()
-	silent := make(chan []string, 1)
-	go func() { silent <- n.silentNameServers(ctx) }()
-	st, err := n.status(ctx)
-	if err != nil {
-		return st, err
+// briefProblems is how many problems the plain status lists below its verdict, so that it fits one screen.
+const briefProblems = 4
+
+// printStatus prints the verdict, the other problems, and facts.
+func printStatus(w io.Writer, st status.Status, verbose bool) error {
+	others := st.Problems
+	if st.Verdict.Healthy {
+		fmt.Fprintln(w, st.Verdict)
+	} else {
+		fmt.Fprintf(w, "%s [%s]\n", st.Verdict, st.Verdict.Code)
+		others = others[1:]
 	}
-	st.Overlap = n.overlap(st)
-	st.Volumes = n.describeVolumes(ctx)
-	st.Drivers = n.describeDrivers()
-	st.Wear = n.describeWear(ctx)
-	st.Hardware = hardware.Read(n.root)
-	st.Encryption = n.describeEncryption()
-	st.Store = <-store
-	st.ServersElsewhere = n.serversElsewhere(st)
-	st.Workloads = n.describeWorkloads(ctx, st)
-	st.NameServers, st.SilentNameServers = n.nameServers(), <-silent
-	st.Redact((&redact.Redactor{Root: n.root}).String)
-	verdict := st.Judge()
-	st.Verdict = &verdict
-	return st, nil
-}
-
-// roleWitness is a machine without a Node.
-const roleWitness = "witness"
-
-// printStatus prints the verdict, facts, the processes, and the phases of the boot.
-func printStatus(w io.Writer, st status.Status) error {
-	fmt.Fprintf(w, "%s\n\n", st.Verdict)
+	for i, p := range others {
+		if i == briefProblems && !verbose {
+			fmt.Fprintf(w, "and %d more; `cairnctl status --verbose` shows all\n", len(others)-i)
+			break
+		}
+		fmt.Fprintf(w, "%s: %s [%s]\n", p.Severity, p, p.Code)
+	}
+	if st.Config != nil && st.Config.Problem != "" {
+		fmt.Fprintf(w, "\nWRONG CONFIGURATION\n%s\n", st.Config.Problem)
+	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS)
-	if st.Board != nil {
-		fmt.Fprintf(t, "Board\t%s\n", st.Board.Model)
+	fmt.Fprintln(t)
+	printFacts(t, st)
+	if verbose {
+		printDetails(t, st)
+		printDriverStatus(t, st.Drivers)
+		printProcesses(t, st.Processes)
+		printBoot(t, st)
 	}
-	printHardware(t, st.Hardware)
+	return t.Flush()
+}
+
+// printFacts prints the rows of the plain status that the machine has a value for.
+func printFacts(t io.Writer, st status.Status) {
+	fmt.Fprintf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS.Rough())
 	if st.Role != "" {
 		fmt.Fprintf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
 	}
-	if st.Token != "" {
-		fmt.Fprintf(t, "Token\tthis agent's cairn.token admits %ss, too: replace it by that of `cairnctl token show agent` on a server\n", st.Token)
-	}
-	if st.Role != roleWitness {
+	if st.Role != status.RoleWitness {
 		fmt.Fprintf(t, "Node\t%s\n", nodeText(st))
 	}
-	if st.Health != nil {
-		fmt.Fprintf(t, "Health\t%s\n", healthText(st))
-	}
-	if st.DataDisk != "" {
-		fmt.Fprintf(t, "Data disk\t%s\n", st.DataDisk)
-	}
-	fmt.Fprintf(t, "Encryption\t%s\n", strings.Join(st.Encryption.Lines(), "\n\t"))
-	if len(st.WrittenBytes) > 0 {
-		fmt.Fprintf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
-	}
-	if st.Wear != nil {
-		fmt.Fprintf(t, "Wear\t%s\n", strings.Join(st.Wear.Lines(), "\n\t"))
-	}
+	printUsage(t, st.Hardware)
+	fmt.Fprintf(t, "Encryption\t%s\n", st.Encryption)
 	if st.Store != nil {
 		fmt.Fprintf(t, "Store\t%s\n", st.Store.Text)
 	}
@@ -104,59 +94,74 @@ func printStatus(w io.Writer, st status.Status) error {
 		fmt.Fprintf(t, "Backup\t%s\n", strings.Join(st.Backup.Lines(), "\n\t"))
 	}
 	fmt.Fprintf(t, "Slot\t%s\n", slotText(st.Slot))
-	printBoot(t, st)
 	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))
-	if st.UpgradeProblem != "" {
-		fmt.Fprintf(t, "Upgrade\t%s\n", strings.ReplaceAll(st.UpgradeProblem, "\n", "; "))
-	}
-	if st.Rollback != "" {
-		fmt.Fprintf(t, "Rollback\t%s\n\tSee `cairnctl upgrade history`.\n", strings.ReplaceAll(st.Rollback, "\n", "; "))
-	}
 	if st.Config != nil {
 		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}
 	fmt.Fprintf(t, "Addresses\t%s\n", addressText(st.Addresses))
-	for _, link := range st.Links {
-		if link.Problem != "" {
-			fmt.Fprintf(t, "Remote\t--node does not reach this machine through %s: %s\n", link.Server, link.Problem)
-		}
-	}
 	if len(st.Interfaces) > 0 {
 		fmt.Fprintf(t, "Network\t%s\n", st.Interfaces)
-	}
-	if len(st.SilentNameServers) > 0 {
-		fmt.Fprintf(t, "DNS\tno answer from %s, so only the cluster's own names resolve\n", strings.Join(st.SilentNameServers, ", "))
 	}
 	if st.Clock != nil {
 		fmt.Fprintf(t, "Clock\t%s\n", clockText(*st.Clock))
 	}
-	if st.Config != nil && st.Config.Problem != "" {
-		fmt.Fprintf(t, "\nWRONG CONFIGURATION\n%s\n", st.Config.Problem)
+}
+
+func printUsage(t io.Writer, h status.Hardware) {
+	if h.DiskBytes > 0 {
+		fmt.Fprintf(t, "Disk\t%s\n", freeText(h.DiskFreeBytes, h.DiskBytes))
 	}
-	if st.Config != nil && len(st.Config.Warnings) > 0 {
-		fmt.Fprintf(t, "\nWARNINGS OF THE CONFIGURATION\n%s\n", strings.Join(st.Config.Warnings, "\n"))
+	if h.MemoryBytes > 0 {
+		fmt.Fprintf(t, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
 	}
-	printWorkloads(t, st.Workloads)
-	printVolumeStatus(t, st.Volumes)
-	printDriverStatus(t, st.Drivers)
+	switch {
+	case h.Load.Overloaded():
+		fmt.Fprintf(t, "Load\t%s: overloaded, processes wait for a CPU or the disk\n", h.Load)
+	case h.Load.CPUs > 0:
+		fmt.Fprintf(t, "Load\t%s\n", h.Load)
+	}
+}
+
+// printDetails prints the further rows of the verbose status.
+func printDetails(t io.Writer, st status.Status) {
+	if st.Health != nil {
+		fmt.Fprintf(t, "Health\t%s\n", healthText(st))
+	}
+	if st.Board != nil {
+		fmt.Fprintf(t, "Board\t%s\n", st.Board.Model)
+	}
+	if st.Hardware.Serial != "" {
+		fmt.Fprintf(t, "Serial\t%s\n", st.Hardware.Serial)
+	}
+	if st.Hardware.TemperatureC != nil {
+		fmt.Fprintf(t, "Temperature\t%.0f °C\n", *st.Hardware.TemperatureC)
+	}
+	if len(st.WrittenBytes) > 0 {
+		fmt.Fprintf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
+	}
+	if st.Wear != nil {
+		fmt.Fprintf(t, "Wear\t%s\n", strings.Join(st.Wear.Lines(), "\n\t"))
+	}
+	if st.SecureBoot != nil {
+		state := "off"
+		if *st.SecureBoot {
+			state = "on"
+		}
+		fmt.Fprintf(t, "Secure Boot\t%s\n", state)
+	}
+}
+
+func printProcesses(t io.Writer, all []status.Process) {
 	fmt.Fprintf(t, "\nPROCESS\tSTATE\tPID\tREADY AT\tRESTARTS\tMEMORY\tLAST EXIT\n")
-	for _, p := range st.Processes {
+	for _, p := range all {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", p.Name, p.State, dash(p.PID != 0, fmt.Sprint(p.PID)),
 			dash(p.ReadyS != 0, p.ReadyS.String()), p.Restarts, dash(p.RSSBytes != 0, mebibytes(p.RSSBytes)), dash(p.LastExit != "", p.LastExit))
 	}
-	said := false
-	for _, p := range st.Processes {
-		if p.Message == "" || p.State != "starting" && p.State != "backoff" { // otherwise it says what was
-			continue
-		}
-		if !said {
-			fmt.Fprint(t, "\nWAITING\tFOR\n")
-		}
-		said = true
-		fmt.Fprintf(t, "%s\t%s\n", p.Name, p.Message)
-	}
-	printProcessWarnings(t, st.Processes)
+}
+
+// printBoot prints the phases of the boot, and its timeline.
+func printBoot(t io.Writer, st status.Status) {
 	fmt.Fprintf(t, "\nPHASE\tAT\tTOOK\tRESULT\n")
 	for _, p := range st.Phases {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", p.Name, p.StartS, p.DurationS, phaseResult(p))
@@ -166,43 +171,6 @@ func printStatus(w io.Writer, st status.Status) error {
 	}
 	for _, m := range st.Timeline {
 		fmt.Fprintf(t, "%s\t%s\n", m.AtS, m.Name)
-	}
-	return t.Flush()
-}
-
-// printBoot prints how the firmware starts the machine.
-func printBoot(w io.Writer, st status.Status) {
-	if st.SecureBoot != nil {
-		state := "off"
-		if *st.SecureBoot {
-			state = "on"
-		}
-		fmt.Fprintf(w, "Secure Boot\t%s\n", state)
-	}
-	if st.LoaderProblem != "" {
-		fmt.Fprintf(w, "Boot loader\t%s\n", strings.ReplaceAll(st.LoaderProblem, "\n", "; "))
-	}
-}
-
-// printHardware prints the rows that the machine has a value for.
-func printHardware(w io.Writer, h status.Hardware) {
-	if h.Serial != "" {
-		fmt.Fprintf(w, "Serial\t%s\n", h.Serial)
-	}
-	if h.DiskBytes > 0 {
-		fmt.Fprintf(w, "Disk\t%s\n", freeText(h.DiskFreeBytes, h.DiskBytes))
-	}
-	if h.MemoryBytes > 0 {
-		fmt.Fprintf(w, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
-	}
-	switch {
-	case h.Load.Overloaded():
-		fmt.Fprintf(w, "Load\t%s: overloaded, processes wait for a CPU or the disk\n", h.Load)
-	case h.Load.CPUs > 0:
-		fmt.Fprintf(w, "Load\t%s\n", h.Load)
-	}
-	if h.TemperatureC != nil {
-		fmt.Fprintf(w, "Temperature\t%.0f °C\n", *h.TemperatureC)
 	}
 }
 
@@ -214,16 +182,6 @@ func freeText(free, total int64) string {
 		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
 	}
 	return fmt.Sprintf("%s free of %s (%d%%)", size(free), size(total), 100*free/total)
-}
-
-func printProcessWarnings(w io.Writer, all []status.Process) {
-	title := "\nPROCESS\tWARNING\n"
-	for _, p := range all {
-		if warning := p.Warning(); warning != "" {
-			fmt.Fprintf(w, "%s%s\t%s\n", title, p.Name, warning)
-			title = ""
-		}
-	}
 }
 
 func nodeText(st status.Status) string {
@@ -269,8 +227,9 @@ func healthText(st status.Status) string {
 	if h.AgeS > 0 {
 		text += fmt.Sprintf(" (%s ago)", h.AgeS.Rough())
 	}
+	nodeReady := st.Node != nil && st.Node.Ready
 	switch {
-	case st.NodeRecovered():
+	case !h.Healthy && nodeReady && !st.Problems.Has(problem.HealthCheckFailed):
 		text += "; the Node is Ready again"
 	case h.Alarmed:
 		text = "ALARM: " + text

@@ -4,9 +4,14 @@ package main
 
 import (
 	"regexp"
+	"slices"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/loadavg"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 func TestStatusShowsLoad(t *testing.T) {
@@ -17,6 +22,17 @@ func TestStatusShowsLoad(t *testing.T) {
 		if out, _, _ := cairnctl(t, p, "status"); !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("the status lacks %q:\n%s", want, out)
 		}
+	}
+}
+
+func TestStatusFitsOneScreen(t *testing.T) {
+	st := example()
+	st.Config.Problem, st.Role, st.Store, st.Backup, st.Clock = "", "server", &status.Store{}, &status.Backup{}, &status.Clock{}
+	st.Interfaces, st.Hardware = status.Interfaces{{Name: "eth0"}}, status.Hardware{DiskBytes: 1, MemoryBytes: 1, Load: loadavg.Load{CPUs: 1}}
+	st.Conclude(time.Now(), slices.Repeat(problem.List{problem.WorkloadDown.New("Pod shop/till", "down")}, 100)...)
+	var out strings.Builder
+	if err := printStatus(&out, st, false); err != nil || strings.Count(out.String(), "\n") > 24 {
+		t.Errorf("printStatus() = %v; want at most 24 lines:\n%s", err, &out)
 	}
 }
 
@@ -31,7 +47,10 @@ func TestAlarmAgreesWithVerdict(t *testing.T) {
 		{failed: "printer: refused", ready: true, want: "ALARM: printer: refused (18s ago)"},
 	} {
 		st := status.Status{Node: &status.Node{Ready: tt.ready}, Health: &status.Health{Alarmed: true, Text: tt.failed, AgeS: 18}}
-		if got, verdict := healthText(st), st.Judge(); got != tt.want || verdict.Healthy != tt.healthy {
+		name, text, _ := strings.Cut(tt.failed, ": ")
+		st.Health.Failing = []status.FailedCheck{{Name: name, Text: text}}
+		st.Conclude(time.Now())
+		if got, verdict := healthText(st), st.Verdict; got != tt.want || verdict.Healthy != tt.healthy {
 			t.Errorf("%q stands below %q; want %q, healthy: %v", got, verdict, tt.want, tt.healthy)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -35,10 +35,10 @@ func (n node) askStore(ctx context.Context, f func(context.Context, *storeapi.Cl
 	c := storeapi.Open(n.paths.store)
 	defer c.Close()
 	err := f(ctx, c)
-	if timedOut(err) {
+	if socketapi.TimedOut(err) {
 		return explain(err)
 	}
-	if !down(err) {
+	if !socketapi.Down(err) {
 		return err
 	}
 	if _, nodeErr := n.status(ctx); errors.Is(nodeErr, errUnreachable) {
@@ -49,45 +49,6 @@ func (n node) askStore(ctx context.Context, f func(context.Context, *storeapi.Cl
 
 func (n node) storeStatus(ctx context.Context) (storeapi.Status, error) {
 	return storeapi.Ask(n.askStore).Status(ctx)
-}
-
-// storeTimeout is long enough for a store that looks for its quorum in vain, and short enough for a person who waits.
-const storeTimeout = 4 * time.Second
-
-// describeStore describes the store in a line. It returns nil if there is none.
-func (n node) describeStore(ctx context.Context) *status.Store {
-	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
-	defer cancel()
-	c := storeapi.Open(n.paths.store)
-	defer c.Close()
-	s, err := c.Status(ctx)
-	switch {
-	case down(err):
-		return nil
-	case err != nil:
-		return &status.Store{Text: fmt.Sprintf("no answer within %s; perhaps its leader or most of its members are away", storeTimeout)}
-	}
-	text := fmt.Sprintf("%s, %s, revision %d", s.Phase, votersText(s), s.Revision)
-	if !s.Quorum {
-		text = strings.Join(nonEmpty(s.Phase, "no quorum", s.Message), ", ")
-	}
-	if s.Loss != nil {
-		text += "; " + s.Loss.String()
-	}
-	return &status.Store{Healthy: s.Quorum, Text: text}
-}
-
-func votersText(s storeapi.Status) string {
-	voters, online := 0, 0
-	for _, m := range s.Members {
-		if m.Role == "voter" {
-			voters++
-			if m.Online {
-				online++
-			}
-		}
-	}
-	return fmt.Sprintf("%d of %d voters online", online, voters)
 }
 
 func storeStatusCommand(n node) *cobra.Command {
@@ -123,7 +84,7 @@ func printStore(w io.Writer, s storeapi.Status) error {
 		fmt.Fprintf(t, "Message\t%s\n", s.Message)
 	}
 	fmt.Fprintf(t, "Leader\t%s, term %d\n", memberName(s, s.Leader), s.Term)
-	fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Quorum), votersText(s))
+	fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Quorum), s.VotersText())
 	fmt.Fprintf(t, "Revision\t%s\n", dash(s.Revision != 0, fmt.Sprint(s.Revision)))
 	fmt.Fprintf(t, "Size\t%s\n", dash(s.Size != 0, mebibytes(s.Size)))
 	if u := s.Usage; u != nil {

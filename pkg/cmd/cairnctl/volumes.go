@@ -4,10 +4,8 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -50,9 +48,6 @@ const moveVolumeLong = `Bind the volume of a claim to another node, and restart 
 
 It copies no files: use it after the disk has moved. If NODE lacks the directory, the pods wait, and its status says so.
 If the volume's present node is still in the cluster, the command asks first.`
-
-// lookLimit bounds the status's look at the volumes: a file server may hang.
-const lookLimit = 3 * time.Second
 
 // volumeReport is what cairnctl volumes shows.
 type volumeReport struct {
@@ -107,8 +102,8 @@ func removeVolumeCommand(n node) *cobra.Command {
 		Example: "  cairnctl volumes remove 5f3a09c1\n  cairnctl volumes remove shop/sales --yes",
 		Args:    usage(cobra.ExactArgs(1)),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			l, _ := n.volumeList() // the trash needs none
-			dirs, _ := l.Scan()    // a disk that fails must not hide the others
+			l, _ := n.inspector().VolumeList() // the trash needs none
+			dirs, _ := l.Scan()                // a disk that fails must not hide the others
 			d, err := volumes.Find(dirs, args[0])
 			if err != nil {
 				return err
@@ -140,7 +135,7 @@ func createEmptyCommand(n node) *cobra.Command {
 			if err := n.askVolumes(cmd, volumes.Request{Verb: volumes.CreateEmpty, Claim: args[0]}); err != nil {
 				return err
 			}
-			l, err := n.volumeList()
+			l, err := n.inspector().VolumeList()
 			if slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == args[0] && v.NodeGone }) {
 				return n.moveVolume(cmd, args[0], l.Node)
 			}
@@ -168,7 +163,7 @@ func moveVolumeCommand(n node) *cobra.Command {
 
 // confirmMove asks before a volume leaves a node that still exists, because that node may have the newer files.
 func (n node) confirmMove(cmd *cobra.Command, yes bool, claimName, to string) error {
-	l, err := n.volumeList()
+	l, err := n.inspector().VolumeList()
 	if err != nil {
 		return err
 	}
@@ -209,49 +204,11 @@ func (n node) moveVolume(cmd *cobra.Command, claimName, to string) error {
 	ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 	defer cancel()
 	_ = retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool { // the move is done either way
-		l, _ := n.volumeList()
+		l, _ := n.inspector().VolumeList()
 		return slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == claimName && v.Node == to })
 	})
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "The volume of %s is bound to %s.\n", claimName, to)
 	return err
-}
-
-// volumeList returns the node's list. Without one, and with an error, it has only the default directory.
-func (n node) volumeList() (volumes.List, error) {
-	l, err := volumes.Load(filepath.Join(n.root, volumes.ListPath))
-	if errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
-	return l.With(filepath.Join(n.root, volumes.Dir)), err
-}
-
-// describeVolumes returns the volumes' part of the status, or nil if there is nothing to say.
-func (n node) describeVolumes(ctx context.Context) *status.Volumes {
-	looked := make(chan status.Volumes, 1)
-	go func() {
-		l, err := n.volumeList()
-		found := status.Volumes{Warnings: l.Warnings}
-		if err != nil {
-			found.Warnings = append(found.Warnings, err.Error())
-		}
-		if l.Node != "" {
-			for _, p := range l.Problems() {
-				found.Problems = append(found.Problems, status.VolumeProblem(p))
-			}
-		}
-		looked <- found
-	}()
-	ctx, cancel := context.WithTimeout(ctx, lookLimit)
-	defer cancel()
-	select {
-	case found := <-looked:
-		if len(found.Problems)+len(found.Warnings) == 0 {
-			return nil
-		}
-		return &found
-	case <-ctx.Done():
-		return &status.Volumes{Problems: []status.VolumeProblem{{Text: "a disk with volumes does not answer", Advice: "Check the disk or the file server."}}}
-	}
 }
 
 func printVolumeStatus(w io.Writer, v *status.Volumes) {
@@ -270,8 +227,8 @@ func printVolumeStatus(w io.Writer, v *status.Volumes) {
 }
 
 func (n node) reportVolumes(ctx context.Context, args []string) (volumeReport, error) {
-	r := volumeReport{Volumes: []volume{}, Status: n.describeVolumes(ctx)}
-	l, _ := n.volumeList() // Status has the error
+	r := volumeReport{Volumes: []volume{}, Status: n.inspector().Volumes(ctx)}
+	l, _ := n.inspector().VolumeList() // Status has the error
 	if len(args) > 0 {
 		l.Dirs = args
 	}

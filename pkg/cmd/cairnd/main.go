@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
+	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/machine"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
@@ -36,6 +37,7 @@ func main() {
 	stop()
 	if err != nil && !errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(os.Stderr, "cairnd:", err)
+		notify.GiveUp(err)
 		os.Exit(1)
 	}
 }

@@ -34,7 +34,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/addons/deploy"
@@ -50,6 +49,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/diagnosis"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 //go:embed objects
@@ -115,21 +115,18 @@ func (s *Server) Run(ctx context.Context, admin *rest.Config) error {
 	return nil
 }
 
-// Diagnose returns what is wrong with manifests, charts, load balancers and pods, causes first.
-func (s *Server) Diagnose(ctx context.Context, admin *rest.Config) status.Workloads {
+// Diagnose returns the problems of manifests, charts, Services, nodes and workloads.
+func (s *Server) Diagnose(ctx context.Context, admin *rest.Config) problem.List {
 	client, clientErr := kubernetes.NewForConfig(admin)
 	d, dynamicErr := dynamic.NewForConfig(admin)
 	if err := errors.Join(clientErr, dynamicErr); err != nil {
-		return status.Workloads{Error: err.Error()}
+		return diagnosis.Failed("objects", err)
 	}
 	found := deploy.Diagnose(ctx, d)
 	if !s.Cluster.Disabled(enabled.Helm) {
-		found.Add(helm.Diagnose(ctx, d))
+		found = append(found, helm.Diagnose(ctx, d)...)
 	}
-	found.Add(diagnosis.Cluster(ctx, client, s.Node))
-	found.Add(s.balancer.Diagnose())
-	found.Add(s.unreadSettings(ctx, client))
-	return found
+	return slices.Concat(found, diagnosis.Cluster(ctx, client, s.Node), s.balancer.Diagnose(), s.unreadSettings(ctx, client))
 }
 
 // Controllers returns what the leading server runs.

@@ -24,6 +24,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
+	"github.com/cairn-os/cairn/pkg/problem"
 	storeadmin "github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -56,31 +58,31 @@ func (v *clusterView) look(ctx context.Context) controlapi.Cluster {
 	ctx, cancel := context.WithTimeout(ctx, clusterTime)
 	defer cancel()
 	c := controlapi.Cluster{Nodes: []controlapi.Node{}, Servers: []controlapi.Server{}, Certificates: []controlapi.Certificate{}, Controllers: v.leader()}
-	problem := func(what string, err error) {
+	note := func(what string, err error) {
 		if err != nil {
 			c.Problems = append(c.Problems, fmt.Sprintf("%s: %v", what, err))
 		}
 	}
 	workloads := make(chan status.Workloads, 1)
-	go func() { workloads <- v.workloads(ctx) }()
+	go func() { workloads <- status.WorkloadsOf(v.workloads(ctx)) }()
 	nodes, err := v.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-	problem("nodes", err)
+	note("nodes", err)
 	if err == nil {
 		for i := range nodes.Items {
 			c.Nodes = append(c.Nodes, v.describe(&nodes.Items[i]))
 		}
 	}
 	addresses, err := v.announced(ctx)
-	problem("servers", err)
+	note("servers", err)
 	var seen []controlapi.Certificate
 	c.Servers, seen = v.servers(ctx, c.Nodes, addresses)
 	own, err := v.certificates()
-	problem("certificates", err)
+	note("certificates", err)
 	c.Certificates = append(append(c.Certificates, own...), seen...)
 	slices.SortFunc(c.Certificates, func(a, b controlapi.Certificate) int { return a.Expires.Compare(b.Expires) })
 	if v.rotation != nil {
 		r, err := v.rotation(ctx)
-		problem("replacement of the CAs", err)
+		note("replacement of the CAs", err)
 		if r.ID != "" {
 			c.Rotation = &r
 		}
@@ -89,18 +91,18 @@ func (v *clusterView) look(ctx context.Context) controlapi.Cluster {
 		store := storeadmin.Open(string(v.store))
 		defer store.Close()
 		c.Store, err = store.Status(ctx)
-		problem("store", err)
+		note("store", err)
 		c.Snapshot = c.Store.Snapshot
 	}
 	c.Workloads = <-workloads
 	return c
 }
 
-func (v *clusterView) workloads(ctx context.Context) status.Workloads {
+func (v *clusterView) workloads(ctx context.Context) problem.List {
 	if v.extension == nil {
-		return status.Workloads{}
+		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, controlapi.WorkloadsTime)
+	ctx, cancel := context.WithTimeout(ctx, inspect.ClusterTime)
 	defer cancel()
 	return v.extension.Diagnose(ctx, v.config)
 }
@@ -134,11 +136,11 @@ func (v *clusterView) describe(n *corev1.Node) controlapi.Node {
 func verdictOf(n *corev1.Node, ready bool) status.Verdict {
 	for _, c := range n.Status.Conditions {
 		if c.Type == status.UnhealthyCondition && c.Status == corev1.ConditionTrue {
-			return status.Verdict{Problem: strings.TrimRight(c.Message, ".")}
+			return status.Verdict{Code: problem.Code(c.Reason), Problem: strings.TrimRight(c.Message, ".")}
 		}
 	}
 	if !ready {
-		return status.Verdict{Problem: "the Node is not Ready"}
+		return status.Verdict{Code: problem.NodeNotReady, Problem: "the Node is not Ready"}
 	}
 	return status.Verdict{Healthy: true}
 }

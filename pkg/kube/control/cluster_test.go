@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 func TestDescribeVerdict(t *testing.T) {
@@ -21,7 +22,7 @@ func TestDescribeVerdict(t *testing.T) {
 		{[]corev1.NodeCondition{ready, recovered}, status.Verdict{Healthy: true}},
 		{[]corev1.NodeCondition{unhealthy, ready}, status.Verdict{Problem: "node ended"}},
 		{[]corev1.NodeCondition{unhealthy}, status.Verdict{Problem: "node ended"}},
-		{[]corev1.NodeCondition{recovered}, status.Verdict{Problem: "the Node is not Ready"}},
+		{[]corev1.NodeCondition{recovered}, status.Verdict{Code: problem.NodeNotReady, Problem: "the Node is not Ready"}},
 	} {
 		n := &corev1.Node{Status: corev1.NodeStatus{Conditions: tt.conditions, NodeInfo: corev1.NodeSystemInfo{Architecture: "arm64"}}}
 		if got := (&clusterView{now: time.Now}).describe(n); got.Verdict != tt.want || got.Architecture != "arm64" {

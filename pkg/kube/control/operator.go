@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 )
 
 const (
@@ -69,7 +70,7 @@ func (op *operator) routes() http.Handler {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { op.answer(w, r, answer) })
 	}
 	handle("GET /v1/cluster", func(r *http.Request) (any, error) { return op.cluster.look(r.Context()), nil })
-	handle("GET "+controlapi.WorkloadsPath, func(r *http.Request) (any, error) { return op.cluster.workloads(r.Context()), nil })
+	handle("GET "+inspect.ClusterPath, func(r *http.Request) (any, error) { return op.cluster.workloads(r.Context()), nil })
 	handle("GET /v1/certificates", func(*http.Request) (any, error) { return op.cluster.allCertificates() })
 	handle("GET /v1/rotation", op.rotation)
 	handle("POST /v1/rotation", op.rotate)

@@ -16,12 +16,10 @@ import (
 	"k8s.io/component-base/version"
 	kubeletclient "k8s.io/kubernetes/pkg/kubelet/client"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -96,7 +94,7 @@ type Extension interface {
 	// Run is called once the control plane is ready, and works until its context ends.
 	Run(ctx context.Context, admin *rest.Config) error
 	// Diagnose returns what is wrong with the objects that it is in charge of, and with pods. It may be called before Run.
-	Diagnose(ctx context.Context, admin *rest.Config) status.Workloads
+	Diagnose(ctx context.Context, admin *rest.Config) problem.List
 }
 
 // ErrHandOver is returned by a controller that cannot do its work on this server: another one must lead.
@@ -118,7 +116,7 @@ func DefaultOptions(node string) Options {
 		AuditDir:        "/var/log/cairn",
 		PodSecurity:     "baseline",
 		AdminKubeconfig: kubeconfig.Admin,
-		AdminSocket:     controlapi.Socket,
+		AdminSocket:     layout.ControlSocket,
 		Kubernetes:      version.Get().GitVersion,
 		Tunnels:         true,
 	}

@@ -4,22 +4,11 @@ import (
 	"context"
 	"net/http"
 	"net/url"
-	"time"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
 const (
-	// Socket is where a server's control plane listens for its operator.
-	Socket = layout.RunDir + "/control.sock"
-	// NodeSocket is where an agent, which has no control plane, reports on its own pods.
-	NodeSocket = layout.RunDir + "/node.sock"
-	// WorkloadsPath is the path of Client.Workloads.
-	WorkloadsPath = "/v1/workloads"
-	// WorkloadsTime is how long the answer to that request takes at most.
-	WorkloadsTime = 8 * time.Second
 	// OperatorHeader has Client.Operator.
 	OperatorHeader = "Cairn-Operator"
 	// maxAnswer bounds the body of an answer.
@@ -51,12 +40,6 @@ func (c *Client) Close() { c.api.Close() }
 func (c *Client) Cluster(ctx context.Context) (Cluster, error) {
 	var state Cluster
 	return state, c.api.Do(ctx, http.MethodGet, "/v1/cluster", nil, &state)
-}
-
-// Workloads returns what is wrong with manifests, charts and pods. It is the only request that NodeSocket answers, too.
-func (c *Client) Workloads(ctx context.Context) (status.Workloads, error) {
-	var found status.Workloads
-	return found, c.api.Do(ctx, http.MethodGet, WorkloadsPath, nil, &found)
 }
 
 // Tokens lists the tokens, without their texts.

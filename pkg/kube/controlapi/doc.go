@@ -3,7 +3,7 @@
 // This package has the messages and a client. The server is pkg/kube/control.
 //
 //	GET    /v1/cluster       Cluster
-//	GET    /v1/workloads     status.Workloads
+//	GET    /v1/workloads     problem.List; see package inspect
 //	GET    /v1/certificates  []Certificate of this server
 //	GET    /v1/rotation      Rotation
 //	POST   /v1/rotation      RotationRequest; Rotation

@@ -9,11 +9,11 @@ import (
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/helper"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // unavailableAPIs returns the APIServices whose Service does not answer. While there is one, no namespace can be deleted.
-func unavailableAPIs(ctx context.Context, client kubernetes.Interface, now time.Time) (found status.Workloads) {
+func unavailableAPIs(ctx context.Context, client kubernetes.Interface, now time.Time) (found problem.List) {
 	var list apiregistrationv1.APIServiceList
 	text, err := client.Discovery().RESTClient().Get().AbsPath("/apis/apiregistration.k8s.io/v1/apiservices").
 		SetHeader("Accept", "application/json").DoRaw(ctx)
@@ -26,12 +26,10 @@ func unavailableAPIs(ctx context.Context, client kubernetes.Interface, now time.
 			continue
 		}
 		if c.Status == apiregistrationv1.ConditionFalse && now.Sub(c.LastTransitionTime.Time) > settleTime {
-			found.Problems = append(found.Problems, status.Finding{
-				Object: "APIService " + api.Name, Text: "it is not available: " + c.Message,
-				Advice: "Until you fix its Service or run `kubectl delete apiservice " + api.Name + "`, no namespace can be deleted.",
-			})
+			s := api.Spec.Service
+			found = append(found, problem.APIServiceDown.New("APIService "+api.Name, "its Service %s/%s does not answer: %s", s.Namespace, s.Name, c.Reason).
+				WithRemedy("Until you fix its Service or run `kubectl delete apiservice %s`, no namespace can be deleted.", api.Name).From(c.LastTransitionTime.Time))
 		}
 	}
-	found.Add(Failed("APIServices", err))
-	return found
+	return append(found, Failed("APIServices", err)...)
 }

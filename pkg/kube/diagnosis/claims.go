@@ -2,12 +2,15 @@ package diagnosis
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/component-helpers/storage/volume"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // unboundClaims has the newest warning of each claim that is not bound. A pod that waits for such a claim says nothing of the cause,
@@ -17,17 +20,28 @@ type unboundClaims map[types.NamespacedName]string
 func findUnbound(claims []corev1.PersistentVolumeClaim, warnings map[types.UID]corev1.Event) unboundClaims {
 	found := unboundClaims{}
 	for _, c := range claims {
-		if warning := warnings[c.UID].Message; warning != "" && c.Status.Phase == corev1.ClaimPending {
-			found[types.NamespacedName{Namespace: c.Namespace, Name: c.Name}] = warning
+		warning, warned := warnings[c.UID]
+		if !warned || c.Status.Phase != corev1.ClaimPending {
+			continue
 		}
+		why := warning.Message
+		if !isOurs(c) {
+			why = problem.Cause(why)
+		}
+		found[types.NamespacedName{Namespace: c.Namespace, Name: c.Name}] = why
 	}
 	return found
 }
 
+// isOurs reports whether Cairn makes the volume of a claim. Other provisioners may quote their credentials.
+func isOurs(c corev1.PersistentVolumeClaim) bool {
+	return c.Annotations[volume.AnnStorageProvisioner] == volumes.Provisioner
+}
+
 // blocks says which claim keeps a pod from getting a node, or returns false.
-func (u unboundClaims) blocks(pod *corev1.Pod, now time.Time) (status.Finding, bool) {
+func (u unboundClaims) blocks(pod *corev1.Pod, now time.Time) (problem.Problem, bool) {
 	if pod.Spec.NodeName != "" || now.Sub(pod.CreationTimestamp.Time) < settleTime {
-		return status.Finding{}, false
+		return problem.Problem{}, false
 	}
 	for _, v := range pod.Spec.Volumes {
 		if v.PersistentVolumeClaim == nil {
@@ -35,11 +49,9 @@ func (u unboundClaims) blocks(pod *corev1.Pod, now time.Time) (status.Finding, b
 		}
 		name := v.PersistentVolumeClaim.ClaimName
 		if why, found := u[types.NamespacedName{Namespace: pod.Namespace, Name: name}]; found {
-			return status.Finding{
-				Object: "Pod " + pod.Namespace + "/" + pod.Name, Text: fmt.Sprintf("its claim %s gets no volume: %s", name, why),
-				Advice: describe("pvc", pod.Namespace, name),
-			}, true
+			text := strings.TrimSuffix(fmt.Sprintf("its claim %s gets no volume: %s", name, why), ": ")
+			return problem.ClaimUnbound.New(podName(pod), "%s", text).WithRemedy("%s", Describe("pvc", pod.Namespace, name)).From(pod.CreationTimestamp.Time), true
 		}
 	}
-	return status.Finding{}, false
+	return problem.Problem{}, false
 }

@@ -1,5 +1,7 @@
-// Package diagnosis finds the pods that cannot start, and says why and what to do. It asks the API server when somebody asks for the
+// Package diagnosis finds the workloads that do not serve, and says why and what to do. It asks the API server when somebody asks for the
 // status, and keeps nothing.
+//
+// Messages of the kubelet, of the runtime and of admission plugins may quote the values of Secrets. Only their problem.Cause enters a text.
 package diagnosis
 
 import (
@@ -15,85 +17,74 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // cached lets the API server answer from its memory.
-const cached = "0"
+var cached = metav1.ListOptions{ResourceVersion: "0"}
 
-// Cluster returns the workloads of all nodes whose pods are refused or cannot start. It leaves out the pods of nodes that are not
-// Ready: their state is old, and the node is the problem. own is the name of this machine's node.
-func Cluster(ctx context.Context, client kubernetes.Interface, own string) status.Workloads {
-	core := client.CoreV1()
-	pods, podsErr := core.Pods("").List(ctx, metav1.ListOptions{ResourceVersion: cached})
-	nodes, nodesErr := core.Nodes().List(ctx, metav1.ListOptions{ResourceVersion: cached})
-	events, eventsErr := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=Warning"})
-	claims, claimsErr := core.PersistentVolumeClaims("").List(ctx, metav1.ListOptions{ResourceVersion: cached})
-	if err := cmp.Or(podsErr, nodesErr, eventsErr, claimsErr); err != nil {
-		return Failed("pods", err)
-	}
-	var away []string
-	var short []status.Finding
-	for _, n := range nodes.Items {
-		if slices.ContainsFunc(n.Status.Conditions, isReady) {
-			short = append(short, pressures(&n)...)
-		} else {
-			away = append(away, n.Name)
-		}
-	}
-	present := slices.DeleteFunc(pods.Items, func(p corev1.Pod) bool { return slices.Contains(away, p.Spec.NodeName) })
-	warnings := latest(events.Items)
-	refused, err := refusedWorkloads(ctx, client, warnings)
-	failing := failingPods(present, warnings, findUnbound(claims.Items, warnings), time.Now())
-	found := status.Workloads{Problems: slices.Concat(short, cutOff(ctx, nodes.Items, own), refused, failing)}
-	found.Add(Failed("workloads", err))
-	found.Add(unavailableAPIs(ctx, client, time.Now()))
-	return found
+// view is what a machine knows of its cluster at one moment.
+type view struct {
+	now      time.Time
+	own      string // the name of this machine's node
+	nodes    map[string]*corev1.Node
+	pods     []corev1.Pod
+	warnings map[types.UID]corev1.Event // the newest Warning of each object
+	claims   unboundClaims
+	running  map[types.UID]bool // the pods with a running container on this machine; nil if the runtime does not tell
+	// controllers are the Deployments, StatefulSets and DaemonSets by their UID, and by the UIDs of their ReplicaSets.
+	controllers map[types.UID]*workload
 }
 
-// Node returns the pods of one node that cannot start. It needs only the rights of that node.
-func Node(ctx context.Context, client kubernetes.Interface, name string) status.Workloads {
-	pods, err := client.CoreV1().Pods("").List(ctx, metav1.ListOptions{ResourceVersion: cached, FieldSelector: "spec.nodeName=" + name})
-	nodes, nodesErr := client.CoreV1().Nodes().List(ctx, metav1.ListOptions{ResourceVersion: cached})
+// Cluster returns the problems of all nodes and workloads. own is the name of this machine's node.
+func Cluster(ctx context.Context, client kubernetes.Interface, own string) problem.List {
+	core := client.CoreV1()
+	pods, podsErr := core.Pods("").List(ctx, cached)
+	running := runningPods(ctx)
+	nodes, nodesErr := core.Nodes().List(ctx, cached)
+	events, eventsErr := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=Warning"})
+	claims, claimsErr := core.PersistentVolumeClaims("").List(ctx, cached)
+	controllers, controllersErr := listControllers(ctx, client)
+	if err := cmp.Or(podsErr, nodesErr, eventsErr, claimsErr, controllersErr); err != nil {
+		return Failed("pods", err)
+	}
+	v := view{now: time.Now(), own: own, nodes: byName(nodes.Items), pods: pods.Items, warnings: latest(events.Items), running: running, controllers: controllers}
+	v.claims = findUnbound(claims.Items, v.warnings)
+	var found problem.List
+	for _, n := range nodes.Items {
+		found = append(found, v.ofNode(&n)...)
+	}
+	refused, err := refusedWorkloads(ctx, client, v.warnings)
+	return slices.Concat(found, cutOff(ctx, nodes.Items, own), refused, v.ofWorkloads(), Failed("workloads", err), unavailableAPIs(ctx, client, v.now))
+}
+
+// Node returns the problems of one node and of its pods. It needs only the rights of that node.
+func Node(ctx context.Context, client kubernetes.Interface, name string) problem.List {
+	ownPods := cached
+	ownPods.FieldSelector = "spec.nodeName=" + name
+	pods, err := client.CoreV1().Pods("").List(ctx, ownPods)
+	running := runningPods(ctx)
+	nodes, nodesErr := client.CoreV1().Nodes().List(ctx, cached)
 	if err := cmp.Or(err, nodesErr); err != nil {
 		return Failed("pods", err)
 	}
-	var short []status.Finding
-	if i := slices.IndexFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == name }); i >= 0 {
-		short = pressures(&nodes.Items[i])
+	v := view{now: time.Now(), own: name, nodes: byName(nodes.Items), pods: pods.Items, running: running}
+	var found problem.List
+	if n := v.nodes[name]; n != nil {
+		found = v.ofNode(n)
 	}
-	return status.Workloads{Problems: slices.Concat(short, cutOff(ctx, nodes.Items, name), failingPods(pods.Items, nil, nil, time.Now()))}
+	return slices.Concat(found, cutOff(ctx, nodes.Items, name), v.ofOwnPods())
 }
 
-// pressures returns what a node is so short of that it evicts pods. Such a node is still Ready.
-func pressures(node *corev1.Node) (all []status.Finding) {
-	lacking := map[corev1.NodeConditionType]string{
-		corev1.NodeDiskPressure: "disk space", corev1.NodeMemoryPressure: "memory", corev1.NodePIDPressure: "process IDs",
-	}
-	for _, c := range node.Status.Conditions {
-		if what := lacking[c.Type]; what != "" && c.Status == corev1.ConditionTrue {
-			all = append(all, status.Finding{
-				Object: "Node " + node.Name, Text: fmt.Sprintf("it is short of %s (%s), so it evicts pods and starts no new ones", what, c.Type),
-				Advice: "See `cairnctl help troubleshooting`.",
-			})
-		}
-	}
-	return all
-}
-
-// Failed returns the result of a source that could not list its objects. It is empty if err is nil.
-func Failed(objects string, err error) status.Workloads {
+// Failed returns the problem of a source that could not list its objects. It is empty if err is nil.
+func Failed(objects string, err error) problem.List {
 	if err == nil {
-		return status.Workloads{}
+		return nil
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = errors.New("the API server does not answer in time")
 	}
-	return status.Workloads{Error: fmt.Sprintf("list %s: %v", objects, err)}
-}
-
-func isReady(c corev1.NodeCondition) bool {
-	return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	return problem.List{problem.StatusIncomplete.New("", "the state of the workloads is unknown: list %s: %v", objects, err)}
 }
 
 // latest returns the newest Event of each object.
@@ -106,7 +97,7 @@ func latest(events []corev1.Event) map[types.UID]corev1.Event {
 	return byObject
 }
 
-// describe returns the command that shows an object with its Events, as a sentence.
-func describe(kind, namespace, name string) string {
+// Describe returns the command that shows an object with its Events, as a sentence.
+func Describe(kind, namespace, name string) string {
 	return fmt.Sprintf("See `kubectl -n %s describe %s %s`.", namespace, kind, name)
 }

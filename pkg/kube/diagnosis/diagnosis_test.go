@@ -74,7 +74,7 @@ func TestPod(t *testing.T) {
 		{"new", time.Second, waits("ContainerCreating", ""), "configmap not found", ""},
 		{"pulls", 2 * time.Minute, waits("ContainerCreating", ""), "", ""},
 		{"pulls for ever", 7 * time.Minute, waits("ContainerCreating", ""), "", "has not started in 7m. See `kubectl -n shop describe pod web`."},
-		{"no volume", time.Minute, waits("ContainerCreating", ""), "configmap not found", "cannot start: configmap not found"},
+		{"no volume", time.Minute, waits("ContainerCreating", ""), `configmap "menu" not found`, `no network: configmap "menu" not found`},
 		{"no image", 0, waits("ImagePullBackOff", "Back-off: failed: no such host"), "",
 			"the node till lacks the image shop/web:1 and cannot pull it: no such host. Check its name and the registry, or copy an archive of the image to /var/lib/cairn/images on till."},
 		{"no Secret", 0, waits("CreateContainerConfigError", `secret "db" not found`), "", `app cannot start: secret "db" not found`},
@@ -94,32 +94,16 @@ func TestPod(t *testing.T) {
 		{"waits for its claim", time.Second, unschedulable, "", ""},
 		{"fits nowhere", time.Minute, unschedulable, "", "no node can run it: 1 Insufficient memory. See"},
 		{"standby", time.Hour, runs, "Readiness probe failed", ""},
-		{"add-on that does not serve", time.Hour, func(p *corev1.Pod) { runs(p); p.Namespace = "kube-system" }, "", "has not been Ready for 60m"},
 		{"failed Job", time.Hour, func(p *corev1.Pod) { p.Status.Phase = corev1.PodFailed }, "", ""},
 		{"wrong command", 0, func(p *corev1.Pod) { ended("StartError", 0)(p); p.Status.Phase = corev1.PodFailed }, "", "the container app cannot start"},
-		{"escape sequences", 0, waits("CreateContainerError", "\x1b[2J\nHealthy."), "", "cannot start: [2J Healthy. See"},
+		{"quotes its command", 0, waits("RunContainerError", `exec: "redis --requirepass tulip": executable file not found`), "", "app cannot start: executable file not found. See"},
+		{"quotes a mount's options", time.Minute, waits("ContainerCreating", ""), "mount -o password=tulip", "no volume or no network. See"},
 	} {
 		pod := pending(tt.age)
 		tt.change(pod)
 		f, fails := Pod(pod, tt.warning, now)
-		if fails != (tt.want != "") || !strings.Contains(f.String(), tt.want) {
+		if fails != (tt.want != "") || !strings.Contains(f.String(), tt.want) || strings.Contains(f.String(), "tulip") {
 			t.Errorf("%s: %q, %v; want %q", tt.name, f, fails, tt.want)
 		}
-	}
-}
-
-func TestFailingPodsOfOneOwner(t *testing.T) {
-	var pods []corev1.Pod
-	for _, name := range []string{"web-b", "web-a", "web-c", "traefik"} {
-		p := pending(time.Hour)
-		p.Name, p.OwnerReferences = name, []metav1.OwnerReference{{Kind: "ReplicaSet", UID: "web", Controller: new(true)}}
-		if name == "traefik" {
-			p.Namespace, p.OwnerReferences = "kube-system", nil
-		}
-		pods = append(pods, *p)
-	}
-	got := failingPods(pods, nil, nil, now)
-	if len(got) != 2 || got[0].Object != "Pod kube-system/traefik" || got[1].Object != "Pod shop/web-a and 2 more" {
-		t.Errorf("failingPods() = %v; want Traefik, and then one line for web", got)
 	}
 }

@@ -2,7 +2,6 @@ package diagnosis
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,7 +13,7 @@ import (
 	"golang.org/x/net/ipv6"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // A node gets this many pings, this far apart.
@@ -24,28 +23,26 @@ const pings, pingPause = 6, 500 * time.Millisecond
 var tunnelPorts = map[string]string{"vxlan": "8472/udp", "wireguard": "51820/udp and 51821/udp"}
 
 // cutOff returns the Ready nodes that answer this machine at their own address, but not in the pod network. Kubernetes does not notice that.
-func cutOff(ctx context.Context, nodes []corev1.Node, own string) []status.Finding {
-	found := make([]status.Finding, len(nodes))
+func cutOff(ctx context.Context, nodes []corev1.Node, own string) problem.List {
+	found := make(problem.List, len(nodes))
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		port := tunnelPorts[n.Annotations["flannel.alpha.coreos.com/backend-type"]]
 		pods, err := netip.ParsePrefix(n.Spec.PodCIDR)
 		address := internalAddress(&n)
 		probed := port != "" && err == nil && address.IsValid()
-		if !probed || n.Name == own || !slices.ContainsFunc(n.Status.Conditions, isReady) {
+		if !probed || n.Name == own || !isReady(&n) {
 			continue
 		}
 		probes.Go(func() {
 			if answers(ctx, address, 2) && !answers(ctx, pods.Addr(), pings) && ctx.Err() == nil {
-				found[i] = status.Finding{
-					Object: "Node " + n.Name, Text: fmt.Sprintf("it answers at %v, but not in the pod network, so the pods of %s cannot reach its pods", address, own),
-					Advice: fmt.Sprintf("Open %s between the machines, or see `cairnctl logs node` on both.", port),
-				}
+				found[i] = problem.PodNetworkCut.New("Node "+n.Name, "it answers at %v, but not in the pod network, so the pods of %s cannot reach its pods", address, own).
+					WithRemedy("Open %s between the machines, or see `cairnctl logs node` on both.", port)
 			}
 		})
 	}
 	probes.Wait()
-	return slices.DeleteFunc(found, func(f status.Finding) bool { return f.Object == "" })
+	return slices.DeleteFunc(found, func(p problem.Problem) bool { return p.Code == "" })
 }
 
 func internalAddress(n *corev1.Node) (address netip.Addr) {

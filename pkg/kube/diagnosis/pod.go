@@ -9,10 +9,10 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -24,54 +24,33 @@ const (
 	shortRun = 30 * time.Second
 )
 
-// failingPods returns one finding for the pods of each owner, those of kube-system first: other pods may need them. warnings are the
-// newest Warning Events by object, and claims says why a claim is not bound.
-func failingPods(pods []corev1.Pod, warnings map[types.UID]corev1.Event, claims unboundClaims, now time.Time) []status.Finding {
-	order := func(p corev1.Pod) string {
-		return fmt.Sprint(p.Namespace != metav1.NamespaceSystem, " ", p.Namespace, " ", p.Name)
-	}
-	slices.SortFunc(pods, func(a, b corev1.Pod) int { return cmp.Compare(order(a), order(b)) })
-	var all []status.Finding
-	first, alike := map[types.UID]int{}, map[int]int{}
-	for _, pod := range pods {
-		f, fails := Pod(&pod, warnings[pod.UID].Message, now)
-		if cause, waits := claims.blocks(&pod, now); waits {
-			f, fails = cause, true
-		}
-		if !fails {
-			continue
-		}
-		if owner := metav1.GetControllerOf(&pod); owner != nil && owner.Kind != "Node" { // a Node owns its static pods
-			if i, seen := first[owner.UID]; seen {
-				alike[i]++
-				continue
-			}
-			first[owner.UID] = len(all)
-		}
-		all = append(all, f)
-	}
-	for i, n := range alike {
-		all[i].Object += fmt.Sprintf(" and %d more", n)
-	}
-	return all
-}
-
 // Pod says why a pod cannot start, or returns false if it runs, has ended or is on its way. warning is the message of its newest
 // Warning Event, or "".
-func Pod(pod *corev1.Pod, warning string, now time.Time) (status.Finding, bool) {
-	ended := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
-	if ended && !neverStarted(pod) || pod.DeletionTimestamp != nil {
-		return status.Finding{}, false
+func Pod(pod *corev1.Pod, warning string, now time.Time) (problem.Problem, bool) {
+	if hasEnded(pod) && !neverStarted(pod) || pod.DeletionTimestamp != nil {
+		return problem.Problem{}, false
 	}
-	text, advice := whyNotCreated(pod, warning, now)
+	why := whyNotCreated(pod, warning, now)
 	for _, c := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
-		if why, remedy := whyNotRunning(pod, c, now); why != "" {
-			text, advice = why, remedy
+		if found := whyNotRunning(pod, c, now); found.code != "" {
+			why = found
 			break
 		}
 	}
-	f := status.Finding{Object: "Pod " + pod.Namespace + "/" + pod.Name, Text: text, Advice: cmp.Or(advice, describe("pod", pod.Namespace, pod.Name))}
-	return f, text != ""
+	p := why.code.New(podName(pod), "%s", why.text).WithRemedy("%s", cmp.Or(why.remedy, Describe("pod", pod.Namespace, pod.Name)))
+	return p.From(lastChange(pod)), why.code != ""
+}
+
+// obstacle keeps a pod from running. The zero value is none.
+type obstacle struct {
+	code         problem.Code
+	text, remedy string // without a remedy, the owner looks at the pod
+}
+
+func podName(pod *corev1.Pod) string { return "Pod " + pod.Namespace + "/" + pod.Name }
+
+func hasEnded(pod *corev1.Pod) bool {
+	return pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 }
 
 // neverStarted reports whether the runtime could not start a container of a pod that no controller replaces.
@@ -84,26 +63,20 @@ func isStartError(c corev1.ContainerStatus) bool {
 }
 
 // whyNotCreated covers the pods whose containers say nothing.
-func whyNotCreated(pod *corev1.Pod, warning string, now time.Time) (text, advice string) {
+func whyNotCreated(pod *corev1.Pod, warning string, now time.Time) obstacle {
 	scheduled := condition(pod, corev1.PodScheduled)
 	age := now.Sub(scheduled.LastTransitionTime.Time)
 	switch {
 	case scheduled.Reason == corev1.PodReasonUnschedulable && age > settleTime:
-		why, _, _ := strings.Cut(scheduled.Message, " preemption: ")
-		return "no node can run it: " + why, ""
+		why, _, _ := strings.Cut(scheduled.Message, " preemption: ") // the scheduler counts nodes, and names resources and claims
+		return obstacle{code: problem.PodUnschedulable, text: "no node can run it: " + why}
 	case scheduled.Status != corev1.ConditionTrue:
-		return "", ""
 	case awaitsSandbox(pod) && warning != "" && age > settleTime:
-		return "it cannot start: " + warning, ""
+		return obstacle{code: problem.PodCannotStart, text: problem.WithCause("it gets no volume or no network", warning)}
 	case pod.Status.Phase == corev1.PodPending && age > startTime:
-		return "it has not started in " + status.InSeconds(age).Rough(), ""
+		return obstacle{code: problem.PodCannotStart, text: "it has not started in " + status.InSeconds(age).Rough()}
 	}
-	// An owner's pod may be a standby that is never Ready. Those of add-ons must serve.
-	ready := condition(pod, corev1.PodReady)
-	if since := now.Sub(ready.LastTransitionTime.Time); pod.Namespace == metav1.NamespaceSystem && ready.Status == corev1.ConditionFalse && since > startTime {
-		return "it has not been Ready for " + status.InSeconds(since).Rough(), ""
-	}
-	return "", ""
+	return obstacle{}
 }
 
 // awaitsSandbox reports whether a pod waits for its volumes or its network.
@@ -120,32 +93,34 @@ func condition(pod *corev1.Pod, kind corev1.PodConditionType) corev1.PodConditio
 	return corev1.PodCondition{}
 }
 
-// whyNotRunning returns "" for a container that keeps running, or that the kubelet has not tried yet. The reasons are the kubelet's.
-func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus, now time.Time) (text, advice string) {
-	logs := fmt.Sprintf("See `kubectl -n %s logs %s -c %s`.", pod.Namespace, pod.Name, c.Name)
+// whyNotRunning finds nothing for a container that keeps running, or that the kubelet has not tried yet. The reasons are the kubelet's.
+func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus, now time.Time) obstacle {
+	crashing := func(last *corev1.ContainerStateTerminated) obstacle {
+		return obstacle{problem.PodCrashing, crashes(c.Name, last), fmt.Sprintf("See `kubectl -n %s logs %s -c %s`.", pod.Namespace, pod.Name, c.Name)}
+	}
+	cannotStart := func(message string) obstacle {
+		return obstacle{code: problem.PodCannotStart, text: problem.WithCause("the container "+c.Name+" cannot start", message)}
+	}
 	// Between two pauses a container that keeps failing runs for a moment, and is terminated for another.
-	if runsBetweenCrashes(c, now) {
-		return crashes(c.Name, c.LastTerminationState.Terminated), logs
+	switch {
+	case runsBetweenCrashes(c, now):
+		return crashing(c.LastTerminationState.Terminated)
+	case hasFailed(c.State.Terminated) && c.RestartCount > 0:
+		return crashing(c.State.Terminated)
+	case isStartError(c):
+		return cannotStart(c.State.Terminated.Message)
+	case c.State.Waiting == nil:
+		return obstacle{}
 	}
-	if hasFailed(c.State.Terminated) && c.RestartCount > 0 {
-		return crashes(c.Name, c.State.Terminated), logs
-	}
-	if isStartError(c) {
-		return fmt.Sprintf("the container %s cannot start: %.300s", c.Name, c.State.Terminated.Message), ""
-	}
-	waiting := c.State.Waiting
-	if waiting == nil {
-		return "", ""
-	}
-	switch waiting.Reason {
+	switch c.State.Waiting.Reason {
 	case "", "ContainerCreating", "PodInitializing", "ContainerStatusUnknown":
-		return "", ""
+		return obstacle{}
 	case "CrashLoopBackOff":
-		return crashes(c.Name, c.LastTerminationState.Terminated), logs
-	case "ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull":
+		return crashing(c.LastTerminationState.Terminated)
+	case "ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName":
 		return missingImage(pod, c)
 	}
-	return fmt.Sprintf("the container %s cannot start: %s", c.Name, cmp.Or(waiting.Message, waiting.Reason)), ""
+	return cannotStart(c.State.Waiting.Message)
 }
 
 // hasFailed reports whether a container's run ended with an error of its own. The reason "Unknown" is what a reboot leaves.
@@ -169,24 +144,23 @@ func crashes(container string, last *corev1.ContainerStateTerminated) string {
 		return text
 	case last.Reason == "OOMKilled":
 		return text + ", because it runs out of memory"
-	case last.Reason == "StartError" && last.Message != "": // other messages are the container's own output, which a viewer must not read
-		return fmt.Sprintf("%s: %.300s", text, last.Message)
+	case last.Reason == "StartError": // other messages are the container's own output
+		return problem.WithCause(text, last.Message)
 	}
 	return fmt.Sprintf("%s, with exit code %d", text, last.ExitCode)
 }
 
-func missingImage(pod *corev1.Pod, c corev1.ContainerStatus) (text, advice string) {
-	text = fmt.Sprintf("the node %s lacks the image %s", pod.Spec.NodeName, c.Image)
-	// The runtime's error is a chain that names the image four times. Its end is the cause.
-	if parts := strings.Split(c.State.Waiting.Message, ": "); len(parts) > 1 {
-		text += " and cannot pull it: " + parts[len(parts)-1]
+func missingImage(pod *corev1.Pod, c corev1.ContainerStatus) obstacle {
+	text := fmt.Sprintf("the node %s lacks the image %s", pod.Spec.NodeName, c.Image)
+	if cause := problem.Cause(c.State.Waiting.Message); cause != "" {
+		text += " and cannot pull it: " + cause
 	}
-	advice = fmt.Sprintf("Check its name and the registry, or copy an archive of the image to %s on %s", partition.DataImages, pod.Spec.NodeName)
+	advice := fmt.Sprintf("Check its name and the registry, or copy an archive of the image to %s on %s", partition.DataImages, pod.Spec.NodeName)
 	alwaysPulls := slices.ContainsFunc(slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers), func(spec corev1.Container) bool {
 		return spec.Name == c.Name && spec.ImagePullPolicy == corev1.PullAlways
 	})
 	if alwaysPulls {
 		advice += " and set imagePullPolicy: IfNotPresent"
 	}
-	return text, advice + "."
+	return obstacle{problem.ImageMissing, text, advice + "."}
 }

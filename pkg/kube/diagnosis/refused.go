@@ -13,14 +13,14 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/utils/ptr"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // refusedWorkloads returns the workloads whose pods the API server refuses. Only an Event says so, and that stays for an hour after the
 // remedy. So the workload must still lack pods.
-func refusedWorkloads(ctx context.Context, client kubernetes.Interface, warnings map[types.UID]corev1.Event) ([]status.Finding, error) {
-	var all []status.Finding
+func refusedWorkloads(ctx context.Context, client kubernetes.Interface, warnings map[types.UID]corev1.Event) (problem.List, error) {
+	var all problem.List
 	for _, e := range warnings {
 		if e.Reason != "FailedCreate" {
 			continue
@@ -34,24 +34,19 @@ func refusedWorkloads(ctx context.Context, client kubernetes.Interface, warnings
 			all = append(all, refusal(e))
 		}
 	}
-	slices.SortFunc(all, func(a, b status.Finding) int { return strings.Compare(a.Object, b.Object) })
+	slices.SortFunc(all, func(a, b problem.Problem) int { return strings.Compare(a.Object, b.Object) })
 	return all, nil
 }
 
 // refusal explains an Event by which a controller says that it could not create a pod.
-func refusal(e corev1.Event) status.Finding {
-	o, why := e.InvolvedObject, e.Message
-	if _, cause, found := strings.Cut(why, " is forbidden: "); found { // before it stands the random name of a pod that never was
-		why = cause
+func refusal(e corev1.Event) problem.Problem {
+	o := e.InvolvedObject
+	remedy := Describe(strings.ToLower(o.Kind), o.Namespace, o.Name)
+	if podsecurity.Mentioned(e.Message) {
+		remedy = podsecurity.Advice(o.Namespace)
 	}
-	f := status.Finding{
-		Object: o.Kind + " " + o.Namespace + "/" + o.Name, Text: "its pods are refused: " + why,
-		Advice: describe(strings.ToLower(o.Kind), o.Namespace, o.Name),
-	}
-	if podsecurity.Mentioned(why) {
-		f.Advice = podsecurity.Advice(o.Namespace)
-	}
-	return f
+	return problem.PodRefused.New(o.Kind+" "+o.Namespace+"/"+o.Name, "%s", problem.WithCause("its pods are refused", e.Message)).
+		WithRemedy("%s", remedy).From(e.FirstTimestamp.Time)
 }
 
 // lacksPods reports whether a workload exists, and has fewer pods than it should.

@@ -26,8 +26,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node/exporter"
-	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
 
@@ -128,7 +128,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 // exporter returns what adds the machine's metrics to the kubelet's.
 func (n *node) exporter() *exporter.Exporter {
 	return exporter.New(exporter.Options{
-		Root: "/", Server: n.Role == membership.Server, TLSDir: n.TLSDir, Cairnctl: layout.Cairnctl, Cairnd: machineapi.Path,
+		Root: "/", Server: n.Role == membership.Server, TLSDir: n.TLSDir, Status: inspect.New(inspect.OwnPaths()).Full, Cairnd: machineapi.Path,
 		Store: n.StoreSocket, DNS: fmt.Sprint("127.0.0.1:", firewall.DNSMetricsPort), Log: n.log,
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/coreos/go-systemd/v22/daemon"
 )
 
 // Message is one datagram of sd_notify(3) with the assignments that the supervisor needs. It ignores others, as the
@@ -33,6 +35,9 @@ func Status(text string) string {
 	message := "STATUS=" + strings.Join(strings.Fields(text), " ")
 	return strings.ToValidUTF8(message[:min(len(message), maxDatagram)], "")
 }
+
+// GiveUp tells the supervisor, if there is one, why this process is about to end. The caller prints the error too.
+func GiveUp(err error) { _, _ = daemon.SdNotify(false, Status(err.Error())) }
 
 // Parse reads a notification: newline-separated NAME=VALUE assignments.
 func Parse(data []byte) (Message, error) {

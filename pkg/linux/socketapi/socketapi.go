@@ -6,14 +6,28 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net"
 	"net/http"
+	"os"
+	"syscall"
 	"time"
 )
 
 const dialTimeout = 5 * time.Second
+
+// Down reports whether nobody listens on a socket. Then the caller may ask somebody else.
+func Down(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
+}
+
+// TimedOut reports whether an answer did not come in time.
+func TimedOut(err error) bool {
+	return errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
+}
 
 // Dialer opens a connection to the server.
 type Dialer func(ctx context.Context) (net.Conn, error)

@@ -141,6 +141,11 @@ func (w *Watcher) step(ctx context.Context) error {
 		}
 	}
 	h := &status.Health{Healthy: sight.Healthy, Alarmed: now.Alarmed(), Restarted: now.Rebooted, Text: text}
+	for _, c := range checks {
+		if !c.OK {
+			h.Failing = append(h.Failing, status.FailedCheck{Name: c.Name, Text: c.Text})
+		}
+	}
 	if !w.seen && !sight.Healthy { // the store must be seen to move, which takes two looks
 		h = nil
 	}

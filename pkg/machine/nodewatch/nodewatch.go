@@ -36,9 +36,9 @@ const ours = "cairn-os.io/"
 
 // Reasons of observations that are not Seen.
 const (
-	ReasonNoKubeconfig  = "NoKubeconfig"  // the node process has not written it yet
-	ReasonUnreachable   = "Unreachable"   // the API server does not answer
-	ReasonNotRegistered = "NotRegistered" // there is no node of this name
+	ReasonNoKubeconfig  = "NoKubeconfig"     // the node process has not written it yet
+	ReasonUnreachable   = status.Unreachable // the API server does not answer
+	ReasonNotRegistered = "NotRegistered"    // there is no node of this name
 )
 
 // Options configure Watch; all are required.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // The page fills 80x25: a banner of three lines, then text beside the QR code, and one last line.
@@ -121,7 +122,7 @@ func body(st status.Status, advice, supportText string) []line {
 	}
 	if !st.Verdict.Healthy {
 		lines = append(lines, line{})
-		for _, text := range wrap("For support: "+st.Verdict.Problem, textWidth) {
+		for _, text := range wrap("For support: "+errorNames(st), textWidth) {
 			lines = append(lines, line{text: text})
 		}
 	}
@@ -129,6 +130,15 @@ func body(st status.Status, advice, supportText string) []line {
 		lines = append(lines[:bodyLines-1], line{text: "..."})
 	}
 	return lines
+}
+
+// errorNames returns the code and the object of each error. Customers see the screen too, so it has no texts.
+func errorNames(st status.Status) string {
+	var names []string
+	for _, p := range st.Problems.Of(problem.Error) {
+		names = append(names, strings.TrimSpace(string(p.Code)+" "+p.Object))
+	}
+	return strings.Join(names, ", ")
 }
 
 // facts returns what a person on the phone asks for.
@@ -207,7 +217,7 @@ func dnsFact(st status.Status) fact {
 func qrText(st status.Status) string {
 	link, verdict := connection(st.Interfaces), "Healthy"
 	if !st.Verdict.Healthy {
-		verdict = "Unhealthy: " + st.Verdict.Problem
+		verdict = errorNames(st)
 	}
 	text := fmt.Sprintf("%s %s %s\n%s %s, gateway %s, DNS %s\n%s", st.Hostname, address(st), st.Release.Version,
 		link.label, link.brief(), gatewayFact(st.Interfaces).brief(), dnsFact(st).brief(), printable(verdict))

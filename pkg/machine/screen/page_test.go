@@ -4,6 +4,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 	"unicode"
 	"unicode/utf8"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // healthy returns the status of a machine that has run for an hour.
@@ -35,8 +37,7 @@ func words(page string) string {
 func TestPage(t *testing.T) {
 	st := healthy()
 	st.Interfaces, st.SilentNameServers = status.Interfaces{{Name: "eth0"}}, st.NameServers
-	verdict := st.Judge()
-	st.Verdict = &verdict
+	st.Conclude(time.Now())
 	const want = `
  THIS COMPUTER HAS NO NETWORK
 
@@ -56,8 +57,8 @@ func TestPage(t *testing.T) {
  Gateway  none
  DNS      no answer
 
- For support: the network is down:
- eth0 has no carrier
+ For support: NetworkDown
+
 
 
 
@@ -65,7 +66,7 @@ func TestPage(t *testing.T) {
 	if diff := cmp.Diff(want, words(page(st, "Störung?\n0800 555 0199\n"))); diff != "" {
 		t.Errorf("page (-want +got):\n%s", diff)
 	}
-	const wantQR = "till-1 10.0.0.7 1.2.3\nCable down, gateway none, DNS down\nUnhealthy: the network is down: eth0 has no carri"
+	const wantQR = "till-1 10.0.0.7 1.2.3\nCable down, gateway none, DNS down\nNetworkDown"
 	if got := qrText(st); got != wantQR {
 		t.Errorf("qrText() = %q; want %q", got, wantQR)
 	}
@@ -90,10 +91,12 @@ func TestAdvice(t *testing.T) {
 		{"no address", false, func(s *status.Status) { s.Addresses = nil }, `HAS A PROBLEM Check that the router.* Address none`},
 		{"starting", false, func(s *status.Status) { s.UptimeS = 20 }, `IS STARTING Wait`},
 		{"on trial", false, func(s *status.Status) { s.Trial = &status.Trial{} }, `BEING UPDATED Leave it switched on`},
-		{"broken", false, func(*status.Status) {}, `HAS A PROBLEM Leave it switched on. Call support.* For support: the cause`},
+		{"broken", false, func(*status.Status) {}, `HAS A PROBLEM Leave it switched on. Call support.* For support: PodCrashing Pod shop/till Alt`},
 	} {
 		st := healthy()
-		st.Verdict = &status.Verdict{Healthy: tt.well, Problem: "the cause"}
+		if !tt.well {
+			st.Conclude(time.Now(), problem.PodCrashing.New("Pod shop/till", "the cause"))
+		}
 		tt.change(&st)
 		got := page(st, "")
 		if text := strings.Join(strings.Fields(words(got)), " "); !regexp.MustCompile(tt.want).MatchString(text) {
@@ -109,9 +112,9 @@ func TestAdvice(t *testing.T) {
 func TestPageFits(t *testing.T) {
 	st := healthy()
 	st.Hostname, st.Addresses = strings.Repeat("n", 63), []status.Address{{Prefix: "2001:1db8:1111:2222:3333:4444:5555:6666/64"}}
-	st.Verdict = &status.Verdict{Problem: strings.Repeat("\x1b[42m\r\n\u009b2J 店é ", 99)}
+	st.Conclude(time.Now(), problem.Problem{Severity: problem.Error, Object: strings.Repeat("\x1b[42m\r\n\u009b2J 店é ", 99)})
 	owner := strings.Repeat(strings.Repeat("ü", config.SupportTextWidth)+"\n", config.SupportTextLines)
-	for _, st := range []status.Status{st, {Verdict: st.Verdict}} {
+	for _, st := range []status.Status{st, {Verdict: st.Verdict, Problems: st.Problems}} {
 		got := page(st, owner)
 		lines := strings.Split(ownEscapes.ReplaceAllString(got, ""), "\n")
 		if len(lines) != 25 || strings.Contains(got, "\x1b[42m") || strings.Count(got, "ü") != strings.Count(owner, "ü") {

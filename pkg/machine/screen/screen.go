@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -34,7 +35,7 @@ type Display interface {
 // Options configure Run. All but SupportText are required.
 type Options struct {
 	Display Display
-	// Cheap returns the part of the status that costs next to nothing.
+	// Cheap returns the part of the status that costs next to nothing, with its problems.
 	Cheap func(context.Context) (status.Status, error)
 	// Full returns the status with its Verdict, as `cairnctl status` shows it.
 	Full        func(context.Context) (status.Status, error)
@@ -75,7 +76,7 @@ func (s *screen) refresh(ctx context.Context) {
 	defer cancel()
 	now := time.Now()
 	cheap, err := s.Cheap(ctx)
-	if summary := fmt.Sprint(err == nil, cheap.Judge().Healthy, cheap.Trial != nil, cheap.Interfaces, address(cheap)); summary != s.summary {
+	if summary := fmt.Sprint(err == nil, cheap.Problems.Of(problem.Error).Codes(), cheap.Trial != nil, cheap.Interfaces, address(cheap)); summary != s.summary {
 		s.summary, s.changed = summary, now
 	}
 	// The pauses double for as long as nothing changes.
@@ -85,7 +86,7 @@ func (s *screen) refresh(ctx context.Context) {
 	full, err := s.Full(ctx)
 	if err != nil {
 		full = cheap
-		full.Verdict = &status.Verdict{Problem: "the status is unknown: " + err.Error()}
+		full.Conclude(now, problem.StatusIncomplete.New("", "the status is unknown: %v", err))
 	}
 	if s.full.Verdict != nil && s.full.Verdict.Healthy != full.Verdict.Healthy {
 		s.changed = now

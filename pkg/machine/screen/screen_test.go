@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -15,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // display keeps the time and the headline of each page.
@@ -45,6 +44,7 @@ func TestRun(t *testing.T) {
 			if during(120, 121) {
 				st.Interfaces = st.Interfaces[:1]
 			}
+			st.Conclude(time.Now())
 			return st, nil
 		}
 		var reads [4]int // by hour
@@ -55,10 +55,8 @@ func TestRun(t *testing.T) {
 				return status.Status{}, errors.New("out of memory")
 			}
 			if during(200, 207) { // the cheap status does not see that
-				st.Workloads = &status.Workloads{Problems: []status.Finding{{Object: "Pod shop/till", Text: "it crashes"}}}
+				st.Conclude(time.Now(), problem.PodCrashing.New("Pod shop/till", "it crashes"))
 			}
-			verdict := st.Judge()
-			st.Verdict = &verdict
 			return st, nil
 		}
 		Run(ctx, Options{Display: d, Cheap: cheap, Full: full, Log: slog.New(slog.DiscardHandler)})
@@ -75,29 +73,4 @@ func TestRun(t *testing.T) {
 			t.Errorf("reads of the full status by hour: %v; want none without a display, and then 17", reads)
 		}
 	})
-}
-
-func TestCommand(t *testing.T) {
-	for script, want := range map[string]string{
-		`echo "{\"summary\": {\"problem\": \"$*\"}}"; exit 1`: "Unhealthy: status --output json.",
-		`echo '{"summary": {"healthy": true}}'`:               "Healthy.",
-		`echo 'cairnctl: no Cairn node here' >&2; exit 3`:     "cairnctl: no Cairn node here",
-		`kill -9 $$`: "cairnctl status: signal: killed",
-		`echo {}`:    "cairnctl status printed no summary",
-	} {
-		c := Command{Program: filepath.Join(t.TempDir(), "cairnctl")}
-		if err := os.WriteFile(c.Program, []byte("#!/bin/sh\n"+script), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		for range 2 {
-			st, err := c.Status(t.Context())
-			got := fmt.Sprint(err)
-			if err == nil {
-				got = st.Verdict.String()
-			}
-			if got != want {
-				t.Errorf("Status() of %q = %q; want %q", script, got, want)
-			}
-		}
-	}
 }

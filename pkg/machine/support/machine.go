@@ -41,7 +41,7 @@ func (m Machine) output(name, line string) Collector {
 func (m Machine) machineCollectors() []Collector {
 	at := func(path string) string { return filepath.Join(m.Root, path) }
 	return []Collector{
-		m.output("status.txt", "status"),
+		m.output("status.txt", "status --verbose"),
 		m.output("status.json", "status --output json"),
 		m.output("config/show.txt", "config show"),
 		m.output("config/generations.txt", "config generations"),

@@ -1,5 +1,6 @@
 // Package verdictwatch keeps the condition MachineUnhealthy of the machine's Node equal to the machine's verdict, so that the
 // cluster shows which machine needs a person, and why. The condition is absent until the machine has been unhealthy once.
+// The annotation status.ProblemsAnnotation has all errors, also those of the volumes, so that any server shows them with their remedies.
 //
 // Each change is a write to the servers' flash and an Event. So a problem must last for two looks, and the time until a new
 // text may replace the old one doubles from 20 seconds to five minutes. The end of a problem is reported at once.
@@ -7,11 +8,12 @@ package verdictwatch
 
 import (
 	"context"
+	"encoding/json"
 	"log/slog"
-	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
 )
 
@@ -26,12 +28,10 @@ const (
 
 // Watcher reports the verdict. All its exported fields are required.
 type Watcher struct {
-	// Verdict returns the present verdict, or false if there is none yet.
-	Verdict func(context.Context) (status.Verdict, bool)
-	// Mask removes secrets from a problem: everybody who may read Nodes reads it.
-	Mask func(string) string
-	Node ownnode.Client
-	Log  *slog.Logger
+	// Problems returns the present problems, or false if they are not known yet. Everybody who may read Nodes reads them.
+	Problems func(context.Context) (problem.List, bool)
+	Node     ownnode.Client
+	Log      *slog.Logger
 
 	bad     int  // looks in a row with a bad verdict
 	due     int  // the value of bad at which the next report is due, after looksToReport
@@ -61,19 +61,19 @@ func (w *Watcher) Run(ctx context.Context) {
 
 // look makes the report that is due, if any. After an error the next look tries again.
 func (w *Watcher) look(ctx context.Context) error {
-	v, ok := w.Verdict(ctx)
+	all, ok := w.Problems(ctx)
+	errors := all.Of(problem.Error).Where(func(p problem.Problem) bool { return p.Code != problem.VolumeNodeGone }) // servers see that one
 	switch {
 	case !ok:
 		return nil
-	case v.Healthy:
+	case len(errors) == 0:
 		return w.clear(ctx)
 	}
 	if w.bad++; w.bad < max(looksToReport, w.due) {
 		return nil
 	}
 	w.cleared = false // a report that fails may have arrived
-	message := w.Mask(strings.TrimSpace(v.Problem + ". " + v.Advice))
-	if err := w.Node.Report(ctx, ownnode.Condition{Type: status.UnhealthyCondition, Holds: true, Reason: "ChecksFail", Message: message}); err != nil {
+	if err := w.report(ctx, errors); err != nil {
 		return err
 	}
 	w.due = w.bad + min(w.bad, looksToRepeat)
@@ -86,7 +86,23 @@ func (w *Watcher) clear(ctx context.Context) error {
 	if w.cleared {
 		return nil
 	}
-	err := w.Node.Clear(ctx, ownnode.Condition{Type: status.UnhealthyCondition, Reason: "MachineHealthy", Message: "all checks pass"})
+	err := w.report(ctx, nil)
 	w.cleared = err == nil
 	return err
+}
+
+// report writes errors into the Node. A volume that fails does not make its machine unhealthy.
+func (w *Watcher) report(ctx context.Context, errors problem.List) error {
+	var list []byte
+	if len(errors) > 0 {
+		list, _ = json.Marshal(errors[:min(len(errors), status.MaxReported)]) // it has only texts and times
+	}
+	if err := w.Node.Annotate(ctx, map[string]string{status.ProblemsAnnotation: string(list)}); err != nil {
+		return err
+	}
+	own := errors.Where(func(p problem.Problem) bool { return p.Code.Layer() < problem.Cluster })
+	if len(own) == 0 {
+		return w.Node.Clear(ctx, ownnode.Condition{Type: status.UnhealthyCondition, Reason: "MachineHealthy", Message: "all checks pass"})
+	}
+	return w.Node.Report(ctx, ownnode.Condition{Type: status.UnhealthyCondition, Holds: true, Reason: string(own[0].Code), Message: own[0].String()})
 }

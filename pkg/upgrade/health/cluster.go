@@ -9,11 +9,12 @@ import (
 	"net/url"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 )
 
 func nodeLook(node func() Node) Look {
-	return Look{Name: "node", Do: func(context.Context) Finding {
+	return Look{Name: status.NodeCheck, Do: func(context.Context) Finding {
 		n := node()
 		if n.Ready {
 			return Finding{OK: true, Text: "Ready"}
@@ -132,13 +133,4 @@ func cause(ctx context.Context, err error) string {
 		err = u.Err
 	}
 	return err.Error()
-}
-
-// firstWords are the begin of an answer, as evidence.
-func firstWords(body io.Reader) string {
-	data, err := io.ReadAll(io.LimitReader(body, MaxText))
-	if err != nil && len(data) == 0 {
-		return ""
-	}
-	return shorten(string(data), MaxText/2)
 }

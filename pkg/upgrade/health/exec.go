@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // lastWords is how much of a command's output is kept: the end of it, where it says what is wrong.
@@ -62,12 +64,8 @@ func execute(ctx context.Context, argv []string, readOnly func(path string) bool
 	return Finding{Text: argv[0] + " cannot be run: " + startCause(err), Permanent: lasting(err, argv[0], readOnly)}
 }
 
-func said(what string, out tail) string {
-	if words := shorten(string(out.data), lastWords); words != "" {
-		return what + ": " + words
-	}
-	return what
-}
+// said adds a known cause from a command's output. The rest of that may quote a secret, and viewers read the finding.
+func said(what string, out tail) string { return problem.WithCause(what, string(out.data)) }
 
 // startCause is why a program was not started, without its path a second time.
 func startCause(err error) string {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -316,7 +317,7 @@ func (c container) waits() (why string, trouble bool) {
 		}
 		return why, true
 	case w != nil:
-		return shorten(strings.TrimSuffix(w.Reason+": "+w.Message, ": "), MaxText/maxNamed), true
+		return shorten(problem.WithCause(w.Reason, w.Message), MaxText/maxNamed), true
 	case t != nil && t.ExitCode != 0:
 		return fmt.Sprintf("%s, exit code %d", cmp.Or(t.Reason, "ended"), t.ExitCode), true
 	}

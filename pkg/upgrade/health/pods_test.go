@@ -120,8 +120,8 @@ func TestCriticalPods(t *testing.T) {
 		{"crash loop", false, []string{podJSON("b"), podJSON("a", crashes...)}, 0, "a: CrashLoopBackOff, the last time with exit code 3", false},
 		{"just crashed", false, []string{podJSON("a", notReady(crashed, "", 0)...)}, 0, "a: Error, exit code 3", false},
 		{
-			"no image", false, []string{podJSON("a", notReady(`"waiting":{"reason":"ImagePullBackOff","message":"Back-off pulling image \"till:2\""}`, "", 0)...)}, 0,
-			`a: ImagePullBackOff: Back-off pulling image "till:2"`, false,
+			"no image", false, []string{podJSON("a", notReady(`"waiting":{"reason":"ImagePullBackOff","message":"Back-off pulling image \"till:2\": no such host"}`, "", 0)...)}, 0,
+			"a: ImagePullBackOff: no such host", false,
 		},
 		{"begins", false, []string{podJSON("a", notReady(`"waiting":{"reason":"ContainerCreating"}`, "", 0)...)}, 0, "a: ContainerCreating", false},
 		{

@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // probeLook is a check of the owner's. Exactly one of its kinds is given.
@@ -62,13 +64,8 @@ func get(ctx context.Context, p config.HTTPProbe) Finding {
 	return Finding{Text: fmt.Sprintf("%s answers %s; expected %d", p.ShownURL(), described(res), p.Status)}
 }
 
-// described is the answer's status with the first words of its body; a redirect's only repeat the address.
+// described is the answer's status. Its body may quote a secret, so only a known cause is taken from it.
 func described(res *http.Response) string {
-	if res.StatusCode/100 == 3 {
-		return res.Status
-	}
-	if words := firstWords(res.Body); words != "" {
-		return res.Status + " (" + words + ")"
-	}
-	return res.Status
+	body, _ := io.ReadAll(io.LimitReader(res.Body, MaxText)) // the status is the finding
+	return problem.WithCause(res.Status, string(body))
 }

@@ -78,7 +78,7 @@ func TestHTTP(t *testing.T) {
 		{config.HTTPProbe{URL: plain.URL + "/empty"}, plain.URL + "/empty answers 204 No Content", true},
 		{config.HTTPProbe{URL: plain.URL + "/empty", Status: 200}, plain.URL + "/empty answers 204 No Content; expected 200", false},
 		{config.HTTPProbe{URL: plain.URL + "/moved", Status: 302}, plain.URL + "/moved answers 302 Found", true},
-		{config.HTTPProbe{URL: plain.URL + "/broken"}, plain.URL + "/broken answers 503 Service Unavailable (database is gone[31m)", false},
+		{config.HTTPProbe{URL: plain.URL + "/broken"}, plain.URL + "/broken answers 503 Service Unavailable", false},
 		{config.HTTPProbe{URL: with("u:hunter2") + "/secret"}, plain.URL + "/secret answers 200 OK", true},
 		{config.HTTPProbe{URL: with("hunter2") + "/secret"}, plain.URL + "/secret answers 401 Unauthorized", false},
 		{config.HTTPProbe{URL: plain.URL + "/site", Host: "till.example.com"}, plain.URL + "/site answers 200 OK", true},
@@ -134,22 +134,19 @@ func TestExec(t *testing.T) {
 		ok   bool
 	}{
 		{"good", []string{"/bin/sh", "-c", "exit 0"}, "ended with 0", true},
-		{"good with words", []string{"/bin/echo", "all", "well"}, "ended with 0: all well", true},
-		{"bad", []string{"/bin/sh", "-c", "echo out; echo err >&2; exit 3"}, "ended with 3: out err", false},
+		{"good with words", []string{"/bin/echo", "all", "well"}, "ended with 0", true},
+		{"bad", []string{"/bin/sh", "-c", "echo password=tulip; echo connection refused >&2; exit 3"}, "ended with 3: connection refused", false},
 		{"killed", []string{"/bin/sh", "-c", "kill -TERM $$"}, "ended by signal: terminated", false},
-		{"environment", []string{"/bin/sh", "-c", "echo $HOME $PWD $HTTPS_PROXY"}, "ended with 0: /root /", true},
+		{"environment", []string{"/bin/sh", "-c", `test "$HOME $PWD $HTTPS_PROXY" = "/root / "`}, "ended with 0", true},
 		{"no program", []string{dir + "/none"}, dir + "/none cannot be run: no such file or directory", false},
 		{"no interpreter", []string{write("script", "#!"+dir+"/none\n", 0o755)}, dir + "/script cannot be run: no such file or directory", false},
 		{"not executable", []string{write("text", "hello", 0o644)}, dir + "/text cannot be run: permission denied", false},
 		{"no binary", []string{write("junk", "\x7fELFjunk", 0o755)}, dir + "/junk cannot be run: exec format error", false},
-		{"much", []string{"/bin/sh", "-c", "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done; echo the end; exit 1"}, "", false},
+		{"much", []string{"/bin/sh", "-c", "i=0; while [ $i -lt 3000 ]; do echo line $i; i=$((i+1)); done; echo no such host; exit 1"}, "ended with 1: no such host", false},
 	} {
 		c := probe(t, config.Probe{Exec: tt.argv})
-		if c.OK != tt.ok || c.Text != tt.want && tt.want != "" || c.Permanent {
+		if c.OK != tt.ok || c.Text != tt.want || c.Permanent {
 			t.Errorf("%s: %v, %q; want %v, %q", tt.name, c.OK, c.Text, tt.ok, tt.want)
-		}
-		if tt.name == "much" && (!strings.HasPrefix(c.Text, "ended with 1: ") || !strings.HasSuffix(c.Text, "line 2999 the end") || len(c.Text) > MaxText) {
-			t.Errorf("much: %q", c.Text)
 		}
 	}
 }
@@ -159,8 +156,8 @@ func TestExecHang(t *testing.T) {
 	t.Parallel()
 	child := filepath.Join(t.TempDir(), "child")
 	for _, tt := range []struct{ name, command, want string }{
-		{"hangs", "echo begun; sleep 1000 & echo $! > " + child + "; wait", "did not end in time: begun"},
-		{"deaf", "trap '' TERM INT HUP; echo begun; sleep 1000 & echo $! > " + child + "; wait; wait", "did not end in time: begun"},
+		{"hangs", "echo i/o timeout; sleep 1000 & echo $! > " + child + "; wait", "did not end in time: i/o timeout"},
+		{"deaf", "trap '' TERM INT HUP; echo i/o timeout; sleep 1000 & echo $! > " + child + "; wait; wait", "did not end in time: i/o timeout"},
 		{"leaves something", "sleep 1000 & echo $! > " + child, "ended with 0"},
 	} {
 		begin := time.Now()

@@ -2,15 +2,14 @@ package deploy
 
 import (
 	"context"
-	"fmt"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/dynamic"
 
-	machine "github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/kube/diagnosis"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // maxWarnings bounds the warnings of one Addon.
@@ -41,27 +40,27 @@ func withWarnings(ctx context.Context, collect func(text string)) context.Contex
 }
 
 // Diagnose returns the manifests that fail, and the warnings about the objects of all.
-func Diagnose(ctx context.Context, d dynamic.Interface) machine.Workloads {
+func Diagnose(ctx context.Context, d dynamic.Interface) problem.List {
 	all, err := listAddons(ctx, d.Resource(resource).Namespace(metav1.NamespaceSystem))
 	if apierrors.IsNotFound(err) { // a new cluster does not know the kind yet
-		return machine.Workloads{}
+		return nil
 	}
 	found := diagnosis.Failed("Addons", err)
 	for _, addon := range all {
 		object, s := "Addon "+addon.name, addon.Status
 		if s.State == stateFailed {
-			f := machine.Finding{Object: object, Text: s.Error, Advice: "Cairn keeps trying; see `cairnctl logs control`."}
+			p := problem.ManifestFailed.New(object, "%s", s.Error)
 			if s.Node != "" {
-				f.Advice = fmt.Sprintf("Fix or delete %s on %s.", addon.Spec.Source, s.Node)
+				p = p.WithRemedy("Fix or delete %s on %s.", addon.Spec.Source, s.Node)
 			}
-			found.Problems = append(found.Problems, f)
+			found = append(found, p)
 		}
 		for _, w := range s.Warnings {
-			f := machine.Finding{Object: object, Text: w.Object.String() + ": " + w.Text}
+			remedy := diagnosis.Describe("addon", metav1.NamespaceSystem, addon.name)
 			if podsecurity.Mentioned(w.Text) {
-				f.Advice = podsecurity.Advice(w.Object.namespaceOrDefault())
+				remedy = podsecurity.Advice(w.Object.namespaceOrDefault())
 			}
-			found.Warnings = append(found.Warnings, f)
+			found = append(found, problem.ManifestWarning.New(object, "%s: %s", w.Object, w.Text).WithRemedy("%s", remedy))
 		}
 	}
 	return found

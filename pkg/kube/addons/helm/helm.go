@@ -41,6 +41,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/addons/event"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // The resources.
@@ -186,7 +187,7 @@ func (c *Controller) reconcile(ctx context.Context, running *runs, chart *helmv1
 	}
 	running.begin(ctx, chart, next.what, func(ctx context.Context) {
 		if err := c.attempt(ctx, chart, next); err != nil {
-			c.Log.Warn("chart failed", "chart", chart.Namespace+"/"+chart.Name, "error", err)
+			c.Log.Warn("chart failed", "chart", chart.Namespace+"/"+chart.Name, "cause", problem.Cause(err.Error()))
 		}
 	})
 	return nil

@@ -2,7 +2,6 @@ package helm
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -15,11 +14,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/kube/diagnosis"
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // The conditions of a HelmChart, beside k3s's Failed.
@@ -67,30 +66,30 @@ func (c *Controller) setConditions(ctx context.Context, chart *helmv1.HelmChart,
 }
 
 // report writes the outcome of a run into the status. It makes an Event unless it is the same failure again.
-func (c *Controller) report(ctx context.Context, chart *helmv1.HelmChart, problem error, warnings []string) error {
+func (c *Controller) report(ctx context.Context, chart *helmv1.HelmChart, failed error, warnings []string) error {
 	success, failure := "Helm has installed or upgraded the release", ""
-	if problem != nil {
-		success, failure = "", nodeevent.Cut(problem.Error())
+	if failed != nil {
+		success, failure = "", nodeevent.Cut(failed.Error())
 	}
-	if problem == nil {
+	if failed == nil {
 		c.events.Event(chart, corev1.EventTypeNormal, string(deployed), success)
 	} else if failure != message(chart, helmv1.HelmChartFailed) {
-		c.events.Event(chart, corev1.EventTypeWarning, string(helmv1.HelmChartFailed), failure)
+		c.events.Event(chart, corev1.EventTypeWarning, string(helmv1.HelmChartFailed), summary(helmv1.HelmChartFailed, failure)+". "+advice(chart, failure))
 	}
 	for _, text := range warnings {
-		c.events.Event(chart, corev1.EventTypeWarning, string(warned), nodeevent.Cut(strings.TrimSpace(text+". "+advice(chart, text))))
+		c.events.Event(chart, corev1.EventTypeWarning, string(warned), summary(warned, text)+". "+advice(chart, text))
 	}
 	return c.setConditions(ctx, chart, map[helmv1.HelmChartConditionType]string{
 		deployed: success, helmv1.HelmChartFailed: failure, waiting: "", warned: strings.Join(warnings, "\n"),
 	})
 }
 
-// advice returns the remedy for an error or a warning of a chart, or "".
+// advice returns the remedy for an error or a warning of a chart.
 func advice(chart *helmv1.HelmChart, text string) string {
 	if podsecurity.Mentioned(text) {
 		return podsecurity.Advice(targetNamespace(chart))
 	}
-	return ""
+	return diagnosis.Describe("helmchart", chart.Namespace, chart.Name)
 }
 
 func (c *Controller) setWaiting(ctx context.Context, chart *helmv1.HelmChart, what string) error {
@@ -154,32 +153,40 @@ func unusedFields(spec helmv1.HelmChartSpec) (warnings []string) {
 	return warnings
 }
 
-// Diagnose returns the charts that have failed as problems. Those that wait, their warnings and ignored values are warnings.
-func Diagnose(ctx context.Context, d dynamic.Interface) status.Workloads {
+// summary returns what viewers may read of a failure or a warning. Helm quotes values, also those of valuesSecrets, so its own words stay in
+// the HelmChart's conditions.
+func summary(kind helmv1.HelmChartConditionType, text string) string {
+	if kind == warned {
+		return problem.WithCause("the installation has a warning", text)
+	}
+	return problem.WithCause("the installation has failed", text)
+}
+
+// Diagnose returns the charts that have failed, that wait or have warnings, and the values that are ignored.
+func Diagnose(ctx context.Context, d dynamic.Interface) problem.List {
 	charts, err := list(ctx, d)
 	found := diagnosis.Failed("HelmCharts", err)
 	for _, chart := range charts {
-		finding := func(text string) status.Finding {
-			return status.Finding{Object: "HelmChart " + chart.Namespace + "/" + chart.Name, Text: text, Advice: advice(chart, text)}
-		}
-		if text := message(chart, helmv1.HelmChartFailed); text != "" {
-			f := finding(text)
-			if f.Advice == "" {
-				f.Advice = fmt.Sprintf("See `kubectl -n %s describe helmchart %s`.", chart.Namespace, chart.Name)
-			}
-			found.Problems = append(found.Problems, f)
-		}
-		for text := range strings.Lines(message(chart, waiting) + "\n" + message(chart, warned)) {
-			if text = strings.TrimSpace(text); text != "" {
-				found.Warnings = append(found.Warnings, finding(text))
-			}
-		}
+		found = append(found, problemsOf(chart)...)
 	}
-	found.Add(diagnoseConfigs(ctx, d))
-	return found
+	return append(found, diagnoseConfigs(ctx, d)...)
 }
 
-func diagnoseConfigs(ctx context.Context, d dynamic.Interface) (found status.Workloads) {
+func problemsOf(chart *helmv1.HelmChart) (found problem.List) {
+	object := "HelmChart " + chart.Namespace + "/" + chart.Name
+	if text := message(chart, helmv1.HelmChartFailed); text != "" {
+		found = append(found, problem.ChartFailed.New(object, "%s", summary(helmv1.HelmChartFailed, text)).WithRemedy("%s", advice(chart, text)))
+	}
+	if text := message(chart, waiting); text != "" {
+		found = append(found, problem.ChartWaiting.New(object, "%s", text).WithRemedy("%s", advice(chart, text)))
+	}
+	for text := range strings.Lines(message(chart, warned)) {
+		found = append(found, problem.ChartWarning.New(object, "%s", summary(warned, text)).WithRemedy("%s", advice(chart, text)))
+	}
+	return slices.Compact(found)
+}
+
+func diagnoseConfigs(ctx context.Context, d dynamic.Interface) (found problem.List) {
 	configs, err := d.Resource(Configs).List(ctx, metav1.ListOptions{})
 	if apierrors.IsNotFound(err) {
 		return found
@@ -188,10 +195,8 @@ func diagnoseConfigs(ctx context.Context, d dynamic.Interface) (found status.Wor
 	}
 	for _, config := range configs.Items {
 		if ignored, _, _ := unstructured.NestedString(config.Object, "status", "ignored"); ignored != "" {
-			found.Warnings = append(found.Warnings, status.Finding{
-				Object: "HelmChartConfig " + config.GetNamespace() + "/" + config.GetName(),
-				Text:   "these values have no effect: " + ignored, Advice: "See `cairnctl help ingress`.",
-			})
+			object := "HelmChartConfig " + config.GetNamespace() + "/" + config.GetName()
+			found = append(found, problem.AddonSettingIgnored.New(object, "these values have no effect: %s", ignored).WithRemedy("See `cairnctl help ingress`."))
 		}
 	}
 	return found

@@ -23,10 +23,10 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/tools/record"
 
-	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/kube/addons/event"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // published is the condition that says where a Service is published, or why not. It also marks the addresses as ours.
@@ -81,13 +81,13 @@ func (c *Controller) Run(ctx context.Context, client kubernetes.Interface) error
 }
 
 // Diagnose returns the Services that are not published. It works on every server.
-func (c *Controller) Diagnose() (found status.Workloads) {
+func (c *Controller) Diagnose() (found problem.List) {
 	for _, s := range changes.List[corev1.Service](c.services) {
 		if condition := meta.FindStatusCondition(s.Status.Conditions, published); condition != nil && condition.Status == metav1.ConditionFalse {
-			found.Problems = append(found.Problems, status.Finding{Object: "Service " + s.Namespace + "/" + s.Name, Text: condition.Message})
+			found = append(found, problem.ServiceNotPublished.New("Service "+s.Namespace+"/"+s.Name, "%s", condition.Message).From(condition.LastTransitionTime.Time))
 		}
 	}
-	slices.SortFunc(found.Problems, func(a, b status.Finding) int { return strings.Compare(a.Object, b.Object) })
+	slices.SortFunc(found, func(a, b problem.Problem) int { return strings.Compare(a.Object, b.Object) })
 	return found
 }
 

@@ -70,7 +70,7 @@ func NewKeeper(ctx context.Context, o Options) *Keeper {
 	if o.Server {
 		k.nodes = coreinformers.NewNodeInformer(o.Client, 0, cache.Indexers{})
 	}
-	k.provisioning = controller.NewProvisionController(ctx, o.Client, provisionerName, provisioner{k}, controller.LeaderElection(false),
+	k.provisioning = controller.NewProvisionController(ctx, o.Client, volumes.Provisioner, provisioner{k}, controller.LeaderElection(false),
 		controller.Threadiness(1), controller.FailedProvisionThreshold(0), controller.FailedDeleteThreshold(0),
 		controller.VolumesInformer(k.volumes), controller.ClaimsInformer(k.claims), controller.ClassesInformer(k.classes))
 	return k
@@ -165,7 +165,7 @@ func (k *Keeper) isGone(name string) bool {
 func (k *Keeper) dirs(l volumes.List) []string {
 	var all []string
 	for _, class := range changes.List[storagev1.StorageClass](k.classes) {
-		if dir := class.Parameters[nodePath]; class.Provisioner == provisionerName && filepath.IsAbs(dir) {
+		if dir := class.Parameters[nodePath]; class.Provisioner == volumes.Provisioner && filepath.IsAbs(dir) {
 			all = append(all, filepath.Clean(dir))
 		}
 	}

@@ -324,7 +324,7 @@ func volumeFor(name, path, node string, t target) (*corev1.PersistentVolume, err
 		record = volumes.Claim{Class: defaultClass, Size: "1Gi", AccessModes: []string{string(corev1.ReadWriteOnce)}}
 	}
 	v := &corev1.PersistentVolume{
-		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{provisionedBy: provisionerName}},
+		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{provisionedBy: volumes.Provisioner}},
 		Spec: corev1.PersistentVolumeSpec{
 			PersistentVolumeSource:        corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: path}},
 			PersistentVolumeReclaimPolicy: corev1.PersistentVolumeReclaimDelete,

@@ -22,9 +22,8 @@ import (
 )
 
 const (
-	provisionerName = "rancher.io/local-path"
-	defaultClass    = "local-path"
-	nodePath        = "nodePath" // the parameter of a class
+	defaultClass = "local-path"
+	nodePath     = "nodePath" // the parameter of a class
 
 	// Annotations of Kubernetes.
 	provisionedBy = "pv.kubernetes.io/provisioned-by"
@@ -76,7 +75,7 @@ func directory(v *corev1.PersistentVolume) string {
 
 // isLocalPath reports whether v is a directory on one node that this provisioner, or that of k3s, is in charge of.
 func isLocalPath(v *corev1.PersistentVolume) bool {
-	return v.Annotations[provisionedBy] == provisionerName && directory(v) != "" && nodeOf(v) != ""
+	return v.Annotations[provisionedBy] == volumes.Provisioner && directory(v) != "" && nodeOf(v) != ""
 }
 
 func describe(v *corev1.PersistentVolume) volumes.Volume {

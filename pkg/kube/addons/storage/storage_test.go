@@ -24,7 +24,7 @@ func bound(node, path string) target {
 			ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "sales", UID: "1"}, Spec: corev1.PersistentVolumeClaimSpec{VolumeName: "pvc-1"},
 		},
 		volume: &corev1.PersistentVolume{
-			ObjectMeta: metav1.ObjectMeta{Name: "pvc-1", Annotations: map[string]string{provisionedBy: provisionerName}},
+			ObjectMeta: metav1.ObjectMeta{Name: "pvc-1", Annotations: map[string]string{provisionedBy: volumes.Provisioner}},
 			Spec: corev1.PersistentVolumeSpec{
 				PersistentVolumeSource: corev1.PersistentVolumeSource{Local: &corev1.LocalVolumeSource{Path: path}},
 				ClaimRef:               &corev1.ObjectReference{Namespace: "shop", Name: "sales", UID: "1"}, NodeAffinity: affinity(node),

@@ -14,6 +14,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/singleflight"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
 )
 
 const (
@@ -25,14 +27,15 @@ const (
 
 // Options say where the machine's parts are.
 type Options struct {
-	Root     string // of the file system: "/"
-	Server   bool   // the machine is a server, not an agent
-	TLSDir   string // of its certificates
-	Cairnctl string // path of the program
-	Cairnd   string // path of its socket
-	Store    string // path of the admin socket; empty on a machine without a store of the cluster's own
-	DNS      string // host:port of the metrics of the process dns
-	Log      *slog.Logger
+	Root   string // of the file system: "/"
+	Server bool   // the machine is a server, not an agent
+	TLSDir string // of its certificates
+	// Status returns the machine's status with its problems.
+	Status func(context.Context) (status.Status, error)
+	Cairnd string // path of its socket
+	Store  string // path of the admin socket; empty on a machine without a store of the cluster's own
+	DNS    string // host:port of the metrics of the process dns
+	Log    *slog.Logger
 }
 
 // collector reads one part of the machine. What it has added before an error is served, too.
@@ -42,7 +45,7 @@ type collector func(ctx context.Context, to *samples) error
 type Exporter struct {
 	opt        Options
 	collectors map[string]collector
-	// running lets scrapes share a collector's run. So many scrapes start no more processes than one, and a collector that hangs
+	// running lets scrapes share a collector's run. So many scrapes cost no more than one, and a collector that hangs
 	// holds only one thread.
 	running singleflight.Group
 }
@@ -50,7 +53,7 @@ type Exporter struct {
 // New returns an Exporter, which does nothing until it is scraped.
 func New(o Options) *Exporter {
 	e := &Exporter{opt: o, collectors: map[string]collector{
-		"release": o.release, "summary": o.verdict, "cairnd": o.cairnd, "certificates": o.certificates, "backup": o.backup, "disks": o.disks,
+		"release": o.release, "summary": o.problems, "cairnd": o.cairnd, "certificates": o.certificates, "backup": o.backup, "disks": o.disks,
 	}}
 	if o.Store != "" {
 		e.collectors["store"] = o.store

@@ -15,13 +15,16 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/common/expfmt"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -69,7 +72,7 @@ func listen(t *testing.T) net.Listener {
 
 func TestNothingAnswers(t *testing.T) {
 	absent := filepath.Join(t.TempDir(), "absent")
-	expectSeries(t, New(Options{Root: absent, Server: true, TLSDir: absent, Cairnctl: absent, Cairnd: absent, Store: absent, Log: quiet}),
+	expectSeries(t, New(Options{Root: absent, Server: true, TLSDir: absent, Status: inspect.New(inspect.Paths{Daemon: absent, Init: absent}).Full, Cairnd: absent, Store: absent, Log: quiet}),
 		`cairn_backup_age_seconds +Inf`,
 		`cairn_collector_success{collector="backup"} 1`,
 		`cairn_collector_success{collector="cairnd"} 0`,
@@ -80,6 +83,15 @@ func TestNothingAnswers(t *testing.T) {
 		`cairn_collector_success{collector="summary"} 0`,
 		`cairn_machine_healthy 0`,
 	)
+}
+
+func TestProblems(t *testing.T) {
+	o := Options{Status: func(context.Context) (st status.Status, _ error) {
+		st.Conclude(time.Now(), problem.WorkloadDown.New("a", "down"), problem.NodeDown.New("b", "off"), problem.WorkloadDown.New("c", "down"))
+		return st, nil
+	}}
+	expectSeries(t, only("summary", o.problems), `cairn_collector_success{collector="summary"} 1`, `cairn_machine_healthy 0`,
+		`cairn_problems{code="NodeDown",severity="warning"} 1`, `cairn_problems{code="WorkloadDown",severity="error"} 2`)
 }
 
 // TestHangingCollector has a collector that ignores its context, as one does that waits in the kernel.

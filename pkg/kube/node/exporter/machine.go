@@ -2,11 +2,8 @@ package exporter
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"math"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"time"
@@ -30,16 +27,18 @@ func (o Options) release(_ context.Context, to *samples) error {
 	return nil
 }
 
-// verdict runs cairnctl, so that an alert and the operator who follows it never get different answers.
-func (o Options) verdict(ctx context.Context, to *samples) error {
-	out, err := exec.CommandContext(ctx, o.Cairnctl, "status", "--output", "json").Output() // a bad verdict has the exit code 1, too
-	var st status.Status
-	if json.Unmarshal(out, &st) != nil || st.Verdict == nil {
-		to.gauge(metricHealthy, 0)
-		return errors.Join(errors.New("cairnctl status printed no summary"), err, ctx.Err())
+// problems counts what "cairnctl status" lists, so that an alert and the operator who follows it never get different answers.
+func (o Options) problems(ctx context.Context, to *samples) error {
+	st, err := o.Status(ctx)
+	to.gauge(metricHealthy, flag(err == nil && st.Verdict.Healthy))
+	counts := map[[2]string]float64{}
+	for _, p := range st.Problems {
+		counts[[2]string{string(p.Code), string(p.Severity)}]++
 	}
-	to.gauge(metricHealthy, flag(st.Verdict.Healthy))
-	return nil
+	for labels, n := range counts {
+		to.gauge(metricProblems, n, labels[:]...)
+	}
+	return err
 }
 
 // cairnd asks for the clock, the data disk and the upgrades.

@@ -8,9 +8,10 @@ func metric(name, help string, labels ...string) *prometheus.Desc {
 
 // The metrics. People's rules and dashboards depend on names and labels, so they are never renamed.
 var (
-	metricSuccess = metric("cairn_collector_success", "1 if this part of the machine's metrics was read, 0 if not.", "collector")
-	metricRelease = metric("cairn_release_info", "The running release; always 1.", "version", "kubernetes", "kernel")
-	metricHealthy = metric("cairn_machine_healthy", "1 if cairnctl status finds nothing wrong; 0 if it does, or has no answer.")
+	metricSuccess  = metric("cairn_collector_success", "1 if this part of the machine's metrics was read, 0 if not.", "collector")
+	metricRelease  = metric("cairn_release_info", "The running release; always 1.", "version", "kubernetes", "kernel")
+	metricHealthy  = metric("cairn_machine_healthy", "1 if cairnctl status finds nothing wrong; 0 if it does, or has no answer.")
+	metricProblems = metric("cairn_problems", "How many problems with this code cairnctl status lists.", "code", "severity")
 
 	metricTrial      = metric("cairn_upgrade_trial", "1 while the running release is on trial.")
 	metricRolledBack = metric("cairn_upgrade_rolled_back", "1 if the machine rolled back from the last release that it tried.", "version", "reason")

@@ -1,6 +1,4 @@
-//go:build linux
-
-package main
+package inspect
 
 import (
 	"os"
@@ -14,8 +12,8 @@ import (
 
 // TestOverlap is k3s's issue 588: a laptop that shares its connection hands out addresses of 10.42.0.0/24.
 func TestOverlap(t *testing.T) {
-	n := node{paths: paths{root: t.TempDir()}}
-	path := filepath.Join(n.root, membership.Path)
+	i := New(Paths{Root: t.TempDir()})
+	path := i.path(membership.Path)
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -29,8 +27,7 @@ func TestOverlap(t *testing.T) {
 		"10.44.0.7/24": "Healthy.",
 	} {
 		st := status.Status{Addresses: []status.Address{{Link: "eth0", Prefix: prefix}}}
-		st.Overlap = n.overlap(st)
-		if got := st.Judge().String(); !strings.HasPrefix(got, want) {
+		if got := i.Local(t.Context(), st).Verdict.String(); !strings.HasPrefix(got, want) {
 			t.Errorf("with the address %s the verdict is %q; want %q", prefix, got, want)
 		}
 	}
