@@ -29,7 +29,7 @@ var (
 // Problems of manifests, charts and the built-in add-ons.
 var (
 	ManifestFailed = define("ManifestFailed", Error, Addons, "A manifest cannot be applied.",
-		"Cairn keeps trying; see `cairnctl logs control`.")
+		"Cairn keeps trying. `kubectl -n kube-system get addons` has the whole error.")
 	ManifestWarning = define("ManifestWarning", Warning, Addons, "The API server has warned of an object of a manifest.",
 		"See `kubectl -n kube-system describe addon`.")
 	ChartFailed = define("ChartFailed", Error, Addons, "Helm cannot install or upgrade a HelmChart.",

@@ -111,9 +111,11 @@ func (s *Server) Run(ctx context.Context, admin *rest.Config) error {
 		return err
 	}
 	close(s.started)
-	s.applier.Follow(ctx, s.Node, filepath.Join(s.Dir, "manifests"), s.Log)
+	s.applier.Follow(ctx, s.Node, s.manifests(), s.Log)
 	return nil
 }
+
+func (s *Server) manifests() string { return filepath.Join(s.Dir, "manifests") }
 
 // Diagnose returns the problems of manifests, charts, Services, nodes and workloads.
 func (s *Server) Diagnose(ctx context.Context, admin *rest.Config) problem.List {
@@ -122,7 +124,7 @@ func (s *Server) Diagnose(ctx context.Context, admin *rest.Config) problem.List 
 	if err := errors.Join(clientErr, dynamicErr); err != nil {
 		return diagnosis.Failed("objects", err)
 	}
-	found := deploy.Diagnose(ctx, d)
+	found := append(deploy.Diagnose(ctx, d), deploy.Ignored(s.manifests())...)
 	if !s.Cluster.Disabled(enabled.Helm) {
 		found = append(found, helm.Diagnose(ctx, d)...)
 	}

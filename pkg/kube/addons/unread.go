@@ -23,7 +23,7 @@ func (s *Server) unreadSettings(ctx context.Context, client kubernetes.Interface
 		if s.Cluster.Disabled(k3s.addon) {
 			continue
 		}
-		skip := filepath.Join(s.Dir, "manifests", k3s.manifest+".skip")
+		skip := filepath.Join(s.manifests(), k3s.manifest+".skip")
 		if _, err := os.Stat(skip); err == nil {
 			found = append(found, problem.AddonSettingIgnored.New(skip, "it does not disable the add-on").WithRemedy("Add %s to cairn.cluster.disable.", k3s.addon))
 		}

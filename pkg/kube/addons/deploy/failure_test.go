@@ -91,7 +91,7 @@ func TestWithAPIServer(t *testing.T) {
 			events = fmt.Sprint(list)
 			return err == nil && len(list.Items) == len(mistakes)
 		})
-		for name, text := range map[string]string{"Events": events, "the log": written.String()} {
+		for name, text := range map[string]string{"Events": events, "the status": fmt.Sprint(Diagnose(t.Context(), d)), "the log": written.String()} {
 			for line := range strings.Lines(text) {
 				if strings.Contains(line, planted) {
 					t.Errorf("a value in %s: %s", name, line)

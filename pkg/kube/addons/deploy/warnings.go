@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -39,7 +40,7 @@ func withWarnings(ctx context.Context, collect func(text string)) context.Contex
 	return context.WithValue(ctx, warningsKey{}, collect)
 }
 
-// Diagnose returns the manifests that fail, and the warnings about the objects of all.
+// Diagnose returns the manifests that fail, and the warnings about the objects of all. It quotes no value.
 func Diagnose(ctx context.Context, d dynamic.Interface) problem.List {
 	all, err := listAddons(ctx, d.Resource(resource).Namespace(metav1.NamespaceSystem))
 	if apierrors.IsNotFound(err) { // a new cluster does not know the kind yet
@@ -48,19 +49,21 @@ func Diagnose(ctx context.Context, d dynamic.Interface) problem.List {
 	found := diagnosis.Failed("Addons", err)
 	for _, addon := range all {
 		object, s := "Addon "+addon.name, addon.Status
+		describe := diagnosis.Describe("addon", metav1.NamespaceSystem, addon.name)
 		if s.State == stateFailed {
-			p := problem.ManifestFailed.New(object, "%s", s.Error)
+			// A server of an earlier release writes no summary.
+			p := problem.ManifestFailed.New(object, "%s", cmp.Or(s.Summary, "it is not applied"))
 			if s.Node != "" {
-				p = p.WithRemedy("Fix or delete %s on %s.", addon.Spec.Source, s.Node)
+				p = p.WithRemedy("Fix or delete %s on %s. %s", addon.Spec.Source, s.Node, describe)
 			}
 			found = append(found, p)
 		}
 		for _, w := range s.Warnings {
-			remedy := diagnosis.Describe("addon", metav1.NamespaceSystem, addon.name)
+			remedy := describe
 			if podsecurity.Mentioned(w.Text) {
 				remedy = podsecurity.Advice(w.Object.namespaceOrDefault())
 			}
-			found = append(found, problem.ManifestWarning.New(object, "%s: %s", w.Object, w.Text).WithRemedy("%s", remedy))
+			found = append(found, problem.ManifestWarning.New(object, "%s", w.summary()).WithRemedy("%s", remedy))
 		}
 	}
 	return found
