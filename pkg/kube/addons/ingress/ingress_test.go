@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/hack/apiservertest"
 	"github.com/cairn-os/cairn/pkg/kube/addons/deploy"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // The definitions of the tests' file, in its order.
@@ -130,8 +131,8 @@ func expectOffer(t *testing.T, in *installer) {
 	if unfinished, err := in.applier.Unfinished(t.Context(), deploy.BuiltIn(traefikKinds, nil)); unfinished || err != nil {
 		t.Errorf("the Addon is unfinished: %v, %v", unfinished, err)
 	}
-	if found := deploy.Diagnose(t.Context(), in.dynamic); len(found.Problems) > 0 {
-		t.Errorf("the status shows %+v", found.Problems)
+	if found := deploy.Diagnose(t.Context(), in.dynamic); len(found.Of(problem.Error)) > 0 {
+		t.Errorf("the status shows %+v", found)
 	}
 }
 
