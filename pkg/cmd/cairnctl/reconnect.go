@@ -6,15 +6,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
-	"path/filepath"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/cluster/discovery"
-	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -31,15 +28,13 @@ func reconnectCommand(n node) *cobra.Command {
 	}
 	limit := cmd.Flags().Duration("timeout", 2*time.Minute, "how long to wait; the machine keeps trying afterwards")
 	cmd.RunE = func(cmd *cobra.Command, hosts []string) error {
-		for _, host := range hosts {
-			if _, err := netip.ParseAddr(host); err != nil && (host == "" || strings.ContainsAny(host, ":/ \t\n")) {
-				return usageError{fmt.Errorf("%q must be an IP address or a host name, without a port", host)}
-			}
+		if err := discovery.Hints(hosts).Check(); err != nil {
+			return usageError{err}
 		}
 		if _, err := n.status(cmd.Context()); err != nil {
 			return err
 		}
-		if err := atomicfile.Write(filepath.Join(n.root, discovery.HintFile), []byte(strings.Join(hosts, "\n")+"\n"), 0o600); err != nil {
+		if err := discovery.Hints(hosts).Save(n.root); err != nil {
 			return err
 		}
 		fmt.Fprintf(cmd.OutOrStdout(), "Looking for the cluster at %s, for up to %s.\n", strings.Join(hosts, ", "), *limit)

@@ -32,9 +32,7 @@ func storeCommand(n node) *cobra.Command {
 
 // askStore calls f with a client of this node's store.
 func (n node) askStore(ctx context.Context, f func(context.Context, *storeapi.Client) error) error {
-	c := storeapi.Open(n.paths.store)
-	defer c.Close()
-	err := f(ctx, c)
+	err := storeapi.At(n.paths.store)(ctx, f)
 	if socketapi.TimedOut(err) {
 		return explain(err)
 	}

@@ -8,9 +8,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"text/tabwriter"
 	"time"
 
@@ -51,22 +49,11 @@ If the volume's present node is still in the cluster, the command asks first.`
 
 // volumeReport is what cairnctl volumes shows.
 type volumeReport struct {
-	volumeDisk              // the first directory
-	OtherDisks []volumeDisk `json:"other_disks,omitempty"`
-	Volumes    []volume     `json:"volumes"`
+	volumes.Disk                // the first directory
+	OtherDisks   []volumes.Disk `json:"other_disks,omitempty"`
+	Volumes      []volumes.Used `json:"volumes"`
 	// Status is the volumes' part of cairnctl status.
 	Status *status.Volumes `json:"status,omitempty"`
-}
-
-type volumeDisk struct {
-	Dir       string `json:"dir"`
-	SizeBytes int64  `json:"size_bytes"` // of its file system
-	FreeBytes int64  `json:"free_bytes"`
-}
-
-type volume struct {
-	volumes.Directory
-	UsedBytes int64 `json:"used_bytes"`
 }
 
 func volumesCommand(n node) *cobra.Command {
@@ -136,7 +123,7 @@ func createEmptyCommand(n node) *cobra.Command {
 				return err
 			}
 			l, err := n.inspector().VolumeList()
-			if slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == args[0] && v.NodeGone }) {
+			if l.IsStranded(args[0]) {
 				return n.moveVolume(cmd, args[0], l.Node)
 			}
 			return err
@@ -167,12 +154,12 @@ func (n node) confirmMove(cmd *cobra.Command, yes bool, claimName, to string) er
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == claimName && v.Node != to })
-	if i < 0 || l.Volumes[i].NodeGone {
+	from, ok := l.LeftBehind(claimName, to)
+	if !ok {
 		return nil
 	}
 	cmd.PrintErrf("%s is on %s, which is still in the cluster. No files are copied: its pods will see only what %s has, which may be older.\n",
-		claimName, l.Volumes[i].Node, to)
+		claimName, from, to)
 	return confirm(cmd, yes, "move")
 }
 
@@ -205,7 +192,7 @@ func (n node) moveVolume(cmd *cobra.Command, claimName, to string) error {
 	defer cancel()
 	_ = retry.Poll(ctx, 100*time.Millisecond, func(context.Context) bool { // the move is done either way
 		l, _ := n.inspector().VolumeList()
-		return slices.ContainsFunc(l.Volumes, func(v volumes.Volume) bool { return v.ClaimName() == claimName && v.Node == to })
+		return l.IsOn(claimName, to)
 	})
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "The volume of %s is bound to %s.\n", claimName, to)
 	return err
@@ -226,8 +213,8 @@ func printVolumeStatus(w io.Writer, v *status.Volumes) {
 	}
 }
 
-func (n node) reportVolumes(ctx context.Context, args []string) (volumeReport, error) {
-	r := volumeReport{Volumes: []volume{}, Status: n.inspector().Volumes(ctx)}
+func (n node) reportVolumes(ctx context.Context, args []string) (r volumeReport, err error) {
+	r.Status = n.inspector().Volumes(ctx)
 	l, _ := n.inspector().VolumeList() // Status has the error
 	if len(args) > 0 {
 		l.Dirs = args
@@ -235,25 +222,12 @@ func (n node) reportVolumes(ctx context.Context, args []string) (volumeReport, e
 	if _, err := os.ReadDir(l.Dirs[0]); err != nil {
 		return r, fmt.Errorf("%w; see 'cairnctl help volumes'", err)
 	}
-	for i, dir := range l.Dirs {
-		var st syscall.Statfs_t
-		if syscall.Statfs(dir, &st) != nil {
-			continue // the nodePath of other machines
-		}
-		disk := volumeDisk{dir, int64(st.Blocks) * int64(st.Bsize), int64(st.Bavail) * int64(st.Bsize)}
-		if i == 0 {
-			r.volumeDisk = disk
-		} else {
-			r.OtherDisks = append(r.OtherDisks, disk)
-		}
+	if disks := l.Disks(); len(disks) > 0 {
+		r.Disk, r.OtherDisks = disks[0], disks[1:]
 	}
 	dirs, unreadable := l.Scan()
-	for _, d := range dirs {
-		used, err := volumes.DiskUsage(ctx, d.Path)
-		if err != nil {
-			return r, err
-		}
-		r.Volumes = append(r.Volumes, volume{d, used})
+	if r.Volumes, err = volumes.Measure(ctx, dirs); err != nil {
+		return r, err
 	}
 	if unreadable != nil {
 		return r, finding{unreadable}
@@ -272,7 +246,7 @@ func printVolumes(w io.Writer, r volumeReport) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.ID, state)
 	}
 	fmt.Fprintln(t)
-	for _, d := range append([]volumeDisk{r.volumeDisk}, r.OtherDisks...) {
+	for _, d := range append([]volumes.Disk{r.Disk}, r.OtherDisks...) {
 		fmt.Fprintf(t, "%.1f of %.1f GiB are free in %s.\n", float64(d.FreeBytes)/(1<<30), float64(d.SizeBytes)/(1<<30), d.Dir)
 	}
 	printVolumeStatus(t, r.Status)
