@@ -8,17 +8,15 @@ import (
 	"io"
 	"io/fs"
 	"net"
-	"net/http"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"syscall"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
+	"github.com/cairn-os/cairn/pkg/upgrade/serve"
 	"github.com/cairn-os/cairn/pkg/upgrade/verify"
 )
 
@@ -48,7 +46,7 @@ func releaseServeCommand() *cobra.Command {
 }
 
 func serveRelease(ctx context.Context, dir, listen string, out io.Writer) error {
-	if err := isRelease(dir); err != nil {
+	if err := serve.Check(dir); err != nil {
 		return err
 	}
 	var config net.ListenConfig
@@ -57,75 +55,10 @@ func serveRelease(ctx context.Context, dir, listen string, out io.Writer) error 
 		return err
 	}
 	fmt.Fprintf(out, "Serving %s until interrupted. On a machine:\n", dir)
-	for _, address := range reachable(l.Addr()) {
+	for _, address := range serve.Addresses(l.Addr()) {
 		fmt.Fprintf(out, "  cairnctl upgrade --source http://%s\n", address)
 	}
-	s := &http.Server{Handler: releaseHandler(dir), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
-	stop := context.AfterFunc(ctx, func() { s.Close() })
-	defer stop()
-	if err := s.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-		return err
-	}
-	return nil
-}
-
-// isRelease returns an error if dir is not a release directory.
-func isRelease(dir string) error {
-	const first = "metadata/timestamp.json"
-	_, err := os.Stat(filepath.Join(dir, first))
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
-		return fmt.Errorf("%s is not a release directory: it has no %s", dir, first)
-	}
-	return err
-}
-
-// reachable returns the addresses by which others reach a listener. If it listens on all addresses, these are the machine's
-// global ones.
-func reachable(listener net.Addr) []string {
-	tcp, ok := listener.(*net.TCPAddr)
-	if !ok || !tcp.IP.IsUnspecified() {
-		return []string{listener.String()}
-	}
-	var all []string
-	addresses, _ := net.InterfaceAddrs() // without any, the listener's own must do
-	for _, a := range addresses {
-		if ip, ok := a.(*net.IPNet); ok && ip.IP.IsGlobalUnicast() {
-			all = append(all, netip.AddrPortFrom(netip.MustParseAddr(ip.IP.String()), tcp.AddrPort().Port()).String())
-		}
-	}
-	if len(all) == 0 {
-		return []string{listener.String()}
-	}
-	return all
-}
-
-// releaseHandler serves files, but does not list folders.
-func releaseHandler(dir string) http.Handler {
-	files := http.FileServerFS(filesOnly{os.DirFS(dir)})
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/octet-stream") // nobody needs to look into chunks
-		w.Header().Set("X-Content-Type-Options", "nosniff")
-		files.ServeHTTP(w, r)
-	})
-}
-
-// filesOnly hides directories.
-type filesOnly struct{ fs.FS }
-
-// Open implements fs.FS.
-func (f filesOnly) Open(name string) (fs.File, error) {
-	file, err := f.FS.Open(name)
-	if err != nil {
-		return nil, err
-	}
-	info, err := file.Stat()
-	if err == nil && !info.Mode().IsRegular() {
-		err = &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
-	}
-	if err != nil {
-		return nil, errors.Join(err, file.Close())
-	}
-	return file, nil
+	return serve.Directory(ctx, l, dir)
 }
 
 func releaseVerifyCommand(root string) *cobra.Command {
@@ -142,7 +75,7 @@ func releaseVerifyCommand(root string) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&anchor, "root", "", "trusted root metadata, a `FILE`")
 	return show(cmd, func(ctx context.Context, args []string) (*verify.Report, error) {
-		if err := isRelease(args[0]); err != nil {
+		if err := serve.Check(args[0]); err != nil {
 			return nil, err
 		}
 		var trusted []byte

@@ -148,29 +148,6 @@ func memberName(s storeapi.Status, id storeapi.ID) string {
 	return id.String()
 }
 
-// findMember returns the member with a name or an ID.
-func findMember(s storeapi.Status, text string) (storeapi.Member, error) {
-	var found []storeapi.Member
-	var all []string
-	for _, m := range s.Members {
-		if m.ID.String() == text {
-			return m, nil
-		}
-		if m.Name == text {
-			found = append(found, m)
-		}
-		all = append(all, fmt.Sprintf("%s (%s)", m.Name, m.ID))
-	}
-	switch len(found) {
-	case 1:
-		return found[0], nil
-	case 0:
-		return storeapi.Member{}, fmt.Errorf("no member %q; there are %s", text, strings.Join(all, ", "))
-	default:
-		return storeapi.Member{}, fmt.Errorf("%d members are named %q: give the ID of one of %s", len(found), text, strings.Join(all, ", "))
-	}
-}
-
 func storeRemoveCommand(n node) *cobra.Command {
 	var online bool
 	cmd := &cobra.Command{
@@ -183,13 +160,11 @@ func storeRemoveCommand(n node) *cobra.Command {
 		ValidArgsFunction: completeArgument(n.memberNames),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			m, err := n.member(cmd.Context(), args[0])
-			switch {
-			case err != nil:
+			if err == nil {
+				err = m.CheckRemove(online)
+			}
+			if err != nil {
 				return err
-			case m.Leader:
-				return fmt.Errorf("%s leads: run 'cairnctl store leader' first, so that another member leads", m.Name)
-			case m.Online && !online:
-				return fmt.Errorf("%s is online: stop the store there first (cairnctl stop store), or give --online", m.Name)
 			}
 			err = n.askStore(cmd.Context(), func(ctx context.Context, c *storeapi.Client) error { return c.Remove(ctx, m.ID) })
 			if err == nil {
@@ -234,7 +209,7 @@ func (n node) member(ctx context.Context, text string) (storeapi.Member, error) 
 	if err != nil {
 		return storeapi.Member{}, err
 	}
-	return findMember(s, text)
+	return s.Find(text)
 }
 
 func (n node) memberNames(ctx context.Context) (names []string) {

@@ -32,13 +32,3 @@ func At(path string) Ask {
 		return f(ctx, c)
 	}
 }
-
-// OthersOnline returns the names of the other members that are online.
-func (s Status) OthersOnline() (names []string) {
-	for _, m := range s.Members {
-		if m.Online && m.ID != s.ID {
-			names = append(names, m.Name)
-		}
-	}
-	return names
-}
