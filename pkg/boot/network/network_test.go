@@ -19,6 +19,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/dhcp"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/sysctl"
 )
 
 func dhcpOn(name string) config.Network {
@@ -272,6 +273,34 @@ func TestStatic(t *testing.T) {
 	second := newNetwork(t, cfg, o)
 	start(t, second)
 	check(second)
+}
+
+// TestAddressesOfOthers: other software was first on the card. The machine sends from its own address all the same.
+func TestAddressesOfOthers(t *testing.T) {
+	f := newFar(t)
+	f.cable("eth0", "192.0.2.1/24")
+	link, err := netlink.LinkByName("eth0")
+	if err == nil {
+		err = sysctl.Set("/proc/sys", "net/ipv4/conf/eth0/promote_secondaries", "1") // as at a boot
+	}
+	for _, text := range []string{"192.0.2.100/24", "192.0.2.101/24", "192.0.2.102/32"} {
+		err = errors.Join(err, netlink.AddrAdd(link, &netlink.Addr{IPNet: ipNet(netip.MustParsePrefix(text))}))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := testOptions(t)
+	n := newNetwork(t, config.Network{Interfaces: map[string]config.Interface{"eth0": {Addresses: []string{"192.0.2.7/24"}, Gateway: "192.0.2.1"}}}, o)
+	start(t, n)
+	wait(t, n)
+	if got := addresses(t, "eth0"); len(got) != 4 || read(t, o.AddressFile) != "192.0.2.7\n" {
+		t.Errorf("the card has %v, of which %q are own; want all four, and 192.0.2.7", got, read(t, o.AddressFile))
+	}
+	for _, to := range []string{"192.0.2.7", "192.0.2.9", "203.0.113.9"} {
+		if routes, err := netlink.RouteGet(netip.MustParseAddr(to).AsSlice()); err != nil || routes[0].Src.String() != "192.0.2.7" {
+			t.Errorf("the route to %s is %v, %v; want the source 192.0.2.7", to, routes, err)
+		}
+	}
 }
 
 func TestWaitSaysWhy(t *testing.T) {

@@ -221,6 +221,34 @@ func addAddress(p *port, a netip.Prefix) error {
 	if err := netlink.AddrReplace(p.link(), &netlink.Addr{IPNet: ipNet(a)}); err != nil {
 		return fmt.Errorf("address %s: %w", a, err)
 	}
+	if err := p.makePrimary(a); err != nil {
+		return fmt.Errorf("make %s the primary address: %w", a, err)
+	}
+	return nil
+}
+
+// makePrimary puts a before the addresses that other software has added for the same IPv4 network. The kernel sends from the first one,
+// and the other machines of a cluster admit only the node's. The only way to move an address back is to remove it and add it again.
+func (p *port) makePrimary(a netip.Prefix) error {
+	all, err := netlink.AddrList(p.link(), netlink.FAMILY_V4)
+	if err != nil || !a.Addr().Is4() {
+		return err
+	}
+	for _, other := range all {
+		ip, _ := netip.AddrFromSlice(other.IP.To4())
+		if bits, _ := other.Mask.Size(); bits != a.Bits() || !a.Contains(ip) {
+			continue
+		}
+		if ip == a.Addr() || slices.Contains(p.ownAddresses(), ip) {
+			return nil
+		}
+		other.Flags &^= unix.IFA_F_SECONDARY
+		// Without promote_secondaries, a goes with the primary address.
+		own := &netlink.Addr{IPNet: ipNet(a)}
+		if err := errors.Join(netlink.AddrDel(p.link(), &other), netlink.AddrReplace(p.link(), own), netlink.AddrReplace(p.link(), &other)); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
