@@ -18,12 +18,12 @@ func TestNativeNothingIgnored(t *testing.T) {
 	f := newFleet(t)
 	f.useRoomyDisk()
 	must(t, unix.Mount("", f.dir, "", unix.MS_REMOUNT, "size=1g"))
-	m := f.mustStart(fleetSpec{name: "tidy", address: "10.88.0.118", config: "boot_cmd: [ip address add 10.88.0.119/24 dev eth0]\n" +
+	m := f.mustStart(fleetSpec{name: "tidy", address: "10.88.0.118", config: "boot_cmd: [ip address add 10.88.0.117/32 dev eth0, ip address add 10.88.0.119/24 dev eth0]\n" +
 		"cairn: {cluster: {kubelet_args: ['eviction-hard=nodefs.available<40%']}}\n"})
 
-	t.Log("The node has its configured address, although another one comes first on its card.")
+	t.Log("The node has its configured address, although another one was on its card before.")
 	shows(t, m, "kubectl get nodes -o wide --no-headers", ` Ready .* 10\.88\.0\.118 `)
-	answers(t, m, "ip -4 address show eth0", `(?s)10\.88\.0\.119.*10\.88\.0\.118`)
+	answers(t, m, "ip -4 address show eth0", `(?s)10\.88\.0\.117.*10\.88\.0\.119`)
 
 	t.Log("A new pod network is refused.")
 	const network = "cairn: {cluster: {pod_cidr: [10.50.0.0/16]}}"
@@ -45,8 +45,13 @@ func TestNativeNothingIgnored(t *testing.T) {
 	shows(t, m, "kubectl get pods -A --no-headers"+countLines("Completed|Error|NodeShutdown"), `^1$`)
 	answers(t, m, "kubectl get events --no-headers"+countLines("SuccessfulCreate.*replicaset.(tolerant|pinned)"), `^4$`)
 
-	t.Log("The pod network that came by a file is a problem.")
-	shows(t, m, "cat "+problem.Dir+"/join.json", string(problem.SettingIgnored)+`.*"cairn.cluster.pod_cidr"`)
+	t.Log("The pod network that came by a file is a problem, and its remedy works.")
+	showsProblem(t, m, problem.SettingIgnored, "cairn.cluster.pod_cidr")
+	does(t, m, "rm /var/lib/cairn/config.d/network.yaml && cairnctl config apply --reboot")
+	m = f.rebooted("tidy")
+	shows(t, m, "kubectl get pod by-hand --no-headers", `Running +2 `)
+	shows(t, m, listing, tidy)
+	awaitProblems(t, m, "cairnctl", func(all problem.List) error { return unless(!all.Has(problem.SettingIgnored), "there are %v", all) })
 
 	t.Log("A container that prints in a loop does not fill the disk.")
 	does(t, m, "kubectl run flood --image cairn.local/hello:1 --command -- /bin/busybox yes $(printf %0500d 0)")
