@@ -75,7 +75,7 @@ func testShopScreen(t *testing.T) {
 	keepPicture(t, "no-cable", awaitBanner(t, m, "red"))
 	must(t, m.machine.SetCable(t.Context(), true))
 	awaitBanner(t, m, "green")
-	screenSays(t, does(t, m, "cat /run/pulled"), `^Unhealthy: the network is down: eth0 has no carrier`,
+	screenSays(t, does(t, m, "cat /run/pulled"), `^Unhealthy.*eth0 has no carrier.*NetworkDown`,
 		"Plug in the network cable", "IT support", `Cable +not connected`, `DNS +no answer`, `For support: NetworkDown`)
 
 	t.Log("The screen does not stay green without cairnd.")

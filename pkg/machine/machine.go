@@ -38,6 +38,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/machine/neighbours"
 	"github.com/cairn-os/cairn/pkg/machine/nodewatch"
 	"github.com/cairn-os/cairn/pkg/machine/sshkeys"
+	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/upgrade/nodeupgrade"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -78,6 +79,8 @@ type Machine struct {
 	share     *neighbours.Share
 	links     *links
 	inspector *inspect.Inspector
+	// seen has the problems of the last localStatus, and so knows since when they last.
+	seen problem.Board
 	// synced is told by clock when the time becomes right.
 	synced chan struct{}
 	// secureBoot says that the firmware has started the machine with Secure Boot on.
@@ -350,7 +353,7 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 		m.opt.Log.Warn("list addresses", "error", addrErr)
 	}
 	st.Addresses = addrs
-	st.Timeline = timeline(st)
+	st.Timeline, st.Problems = timeline(st), m.seen.List()
 	return st, nil
 }
 

@@ -31,7 +31,9 @@ func (m *Machine) localStatus(ctx context.Context) (status.Status, error) {
 	if err != nil {
 		return st, err
 	}
-	return m.inspector.Local(ctx, st), nil
+	st = m.inspector.Local(ctx, st)
+	m.seen.Set("local", st.Problems...)
+	return st, nil
 }
 
 // ownProblems returns the problems of localStatus, or false while there is nothing to tell the cluster yet.

@@ -48,20 +48,11 @@ func (b *Board) Set(topic string, problems ...Problem) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	next := List(slices.Clone(problems))
-	began := map[[2]string]time.Time{}
-	for _, p := range slices.Concat(b.before, b.topics[topic]) {
-		began[p.key()] = p.Since
-	}
+	next := List(problems).Continuing(slices.Concat(b.before, b.topics[topic]))
 	for i, p := range next {
-		if !p.Since.IsZero() {
-			continue
+		if p.Since.IsZero() {
+			next[i] = p.From(time.Now())
 		}
-		since, known := began[p.key()]
-		if !known {
-			since = time.Now()
-		}
-		next[i] = p.From(since)
 	}
 	b.before = slices.DeleteFunc(b.before, func(old Problem) bool { return next.Has(old.Code) })
 	if slices.Equal(next, b.topics[topic]) {
@@ -75,8 +66,6 @@ func (b *Board) Set(topic string, problems ...Problem) {
 	}
 	b.write()
 }
-
-func (p Problem) key() [2]string { return [2]string{string(p.Code), p.Object} }
 
 // List returns the problems of all topics.
 func (b *Board) List() List {

@@ -84,6 +84,25 @@ func (l List) Sorted() List {
 	})
 }
 
+// Continuing returns a copy in which each problem without Since has that of the earlier one with its code and object.
+func (l List) Continuing(earlier List) List {
+	type key struct {
+		code   Code
+		object string
+	}
+	began := map[key]time.Time{}
+	for _, p := range earlier {
+		began[key{p.Code, p.Object}] = p.Since
+	}
+	next := slices.Clone(l)
+	for i, p := range next {
+		if p.Since.IsZero() {
+			next[i].Since = began[key{p.Code, p.Object}]
+		}
+	}
+	return next
+}
+
 // Where returns the problems for which keep is true.
 func (l List) Where(keep func(Problem) bool) List {
 	return slices.DeleteFunc(slices.Clone(l), func(p Problem) bool { return !keep(p) })

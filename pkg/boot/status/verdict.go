@@ -53,13 +53,14 @@ func (v Verdict) String() string {
 	return strings.TrimSpace(fmt.Sprintf("Unhealthy%s: %s. %s", lasts, v.Problem, v.Advice))
 }
 
-// Conclude sets Problems and Verdict. Problems are what the fields of s show, and what others have reported.
+// Conclude sets Problems and Verdict. Problems are what the fields of s show, and what others have reported. The Problems that s
+// had before tell since when they last.
 func (s *Status) Conclude(now time.Time, reported ...problem.Problem) {
 	d := diagnosis{Status: *s, now: now}
 	for _, check := range []func(){d.idle, d.disks, d.drivers, d.network, d.servers, d.processes, d.store, d.node, d.checks, d.settings, d.upgrades, d.backups} {
 		check()
 	}
-	s.Problems = append(d.found, reported...).Sorted()
+	s.Problems = append(d.found, reported...).Continuing(s.Problems).Sorted()
 	s.Verdict = new(VerdictOf(s.Problems, now))
 }
 

@@ -89,3 +89,12 @@ func TestReportedCausesComeFirst(t *testing.T) {
 		t.Errorf("codes %v, verdict %+v; want %v, the first since an hour", got, s.Verdict, want)
 	}
 }
+
+func TestProblemsKeepTheirBeginning(t *testing.T) {
+	s := Status{Interfaces: Interfaces{{Name: "eth0"}}}
+	s.Problems = problem.List{problem.NetworkDown.New("", "earlier words").From(now.Add(-time.Hour)), problem.BackupOverdue.New("", "over").From(now)}
+	s.Conclude(now)
+	if len(s.Problems) != 1 || s.Verdict.ForS != 3600 {
+		t.Errorf("problems %v, verdict %+v; want only the network, since an hour", s.Problems, s.Verdict)
+	}
+}

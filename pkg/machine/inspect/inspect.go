@@ -61,7 +61,7 @@ func New(p Paths) *Inspector { return &Inspector{paths: p, secrets: &redact.Reda
 
 func (i *Inspector) path(name string) string { return filepath.Join(i.paths.Root, name) }
 
-// Basic returns what cairnd knows, without problems. If cairnd is down or hangs, it returns init's part.
+// Basic returns what cairnd knows. Its problems may be ten seconds old. If cairnd is down or hangs, it returns init's part.
 func (i *Inspector) Basic(ctx context.Context) (status.Status, error) {
 	asking, cancel := context.WithTimeout(ctx, daemonTimeout)
 	defer cancel()
