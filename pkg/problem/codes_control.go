@@ -19,10 +19,10 @@ var (
 
 	ControllerFailing = define("ControllerFailing", Error, Addons, "One of Cairn's own controllers fails again and again.", controlRetries)
 
-	WebhookUnavailable = define("WebhookUnavailable", Error, Workloads,
+	WebhookUnavailable = define("WebhookUnavailable", Error, Addons,
 		"An admission webhook with failurePolicy Fail does not answer, so the API server refuses what it is to check.",
 		"Get the webhook's pods running, or delete its configuration.")
-	AdmissionDenied = define("AdmissionDenied", Error, Workloads,
+	AdmissionDenied = define("AdmissionDenied", Error, Addons,
 		"A webhook, an admission policy or a quota denies a request that nodes or pods need in order to run.",
 		"Change it so that it admits the request, or delete it.")
 )

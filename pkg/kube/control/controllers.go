@@ -138,7 +138,7 @@ func (c *controllers) keep(ctx context.Context, code problem.Code, name string, 
 		if time.Since(begin) > controllerLastPause {
 			pause, failures = controllerFirstPause, 0
 		}
-		c.log.Error("controller ended and starts again", "controller", name, "error", err, "pause", pause)
+		c.log.Error("controller ended and starts again", "name", name, "error", err, "pause", pause)
 		if !transient(err) {
 			failures++
 		}

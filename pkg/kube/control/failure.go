@@ -33,7 +33,7 @@ func failure(code problem.Code, object, what string, err error) problem.Problem 
 	case transient(err):
 		return code.New(object, "%s: the API server or its datastore is busy", what)
 	}
-	return code.New(object, "%s", what)
+	return code.New(object, "%s", problem.WithCause(what, err.Error()))
 }
 
 func diskFull(err error) bool { return errors.Is(err, syscall.ENOSPC) }
