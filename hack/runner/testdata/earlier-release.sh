@@ -8,6 +8,7 @@ if [ "$1" = 532d9e2 ]; then
 	# With these modules and flags, Go's cache has Kubernetes already. A machine in namespaces needs no kernel of its own.
 	git checkout -q --no-overlay $pinned -- go.mod go.sum pkg/build/debian
 	sed -i 's/"GOFLAGS=", //' pkg/build/binaries/binaries.go
+	export GOFLAGS="${GOFLAGS:-} -mod=mod"
 	rm kernel-config/*.config
 	printf 'CONFIG_%s=y # the builder needs it\n' 64BIT MODULES > kernel-config/common.config
 else
