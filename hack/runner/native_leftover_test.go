@@ -24,5 +24,5 @@ func TestNativeLeftovers(t *testing.T) {
 	f.kill(spec.name)
 
 	f.put(spec.name, "/var/tmp/b.age.2981736451.partial", []byte("as 0.1.0 leaves it"))
-	answers(t, f.mustStart(spec), "ls /var/tmp", `^a\.age\s+key$`)
+	shows(t, f.mustStart(spec), "ls /var/tmp", `^a\.age\s+key$`)
 }
