@@ -51,8 +51,9 @@ func TestNativeStatus(t *testing.T) {
 	})
 	t.Run("an agent's remedy on the server", func(t *testing.T) {
 		does(t, till, "rm -r /var/lib/cairn/storage/pvc-*")
-		p := showsProblem(t, hub, problem.VolumeMissing, "^Node status-till", "`cairnctl volumes create-empty default/db`")
-		does(t, hub, strings.Split(p.Remedy, "`")[1])
+		const remedy = "cairnctl volumes create-empty default/db"
+		showsProblem(t, hub, problem.VolumeMissing, "^Node status-till", "On status-till: .*`"+remedy+"`")
+		does(t, till, remedy)
 		showsHealthy(t, hub)
 	})
 	t.Run("the database's machine dies", func(t *testing.T) {

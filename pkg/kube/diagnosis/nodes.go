@@ -70,7 +70,7 @@ func reportedBy(n *corev1.Node) (all problem.List) {
 		if !p.Code.WellFormed() {
 			continue
 		}
-		shown := p.Code.New("Node "+n.Name, "%.500s", p.Summary()).WithRemedy("Its status says: %.500s", p.Remedy).From(p.Since)
+		shown := p.Code.New("Node "+n.Name, "%.500s", p.Summary()).WithRemedy("On %s: %.500s", n.Name, p.Remedy).From(p.Since)
 		if p.Code.Layer() != problem.Volumes {
 			shown.Severity = problem.Warning
 		}

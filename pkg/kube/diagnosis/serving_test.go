@@ -164,9 +164,9 @@ func TestOtherMachines(t *testing.T) {
 		}
 	}
 	want := []string{
-		"warning ProcessStopped Node till: process dns: it was stopped. Its status says: Start it.",
-		"error VolumeMissing Node till: shop/sales is missing. Its status says: Run `cairnctl volumes create-empty shop/sales`.",
-		"warning OfALaterRelease Node till: new [2J. Its status says: Upgrade.",
+		"warning ProcessStopped Node till: process dns: it was stopped. On till: Start it.",
+		"error VolumeMissing Node till: shop/sales is missing. On till: Run `cairnctl volumes create-empty shop/sales`.",
+		"warning OfALaterRelease Node till: new [2J. On till: Upgrade.",
 		"warning NodeDown Node dead: it is not Ready. Switch it on, and check its network. If it is gone for good, run `kubectl delete node dead`.",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
@@ -179,7 +179,7 @@ func TestFrozenProblems(t *testing.T) {
 	n.Annotations = map[string]string{status.ProblemsAnnotation: string(frozen.Read(t, "data/2.4/problems.json"))}
 	want := problem.List{{
 		Code: problem.ProcessStopped, Severity: problem.Warning, Object: "Node till", Since: time.Date(2027, 1, 8, 12, 0, 0, 0, time.UTC),
-		Text: "process dns: it was stopped", Remedy: "Its status says: Start it.",
+		Text: "process dns: it was stopped", Remedy: "On till: Start it.",
 	}}
 	if diff := cmp.Diff(want, reportedBy(&n)); diff != "" {
 		t.Errorf("problems (-want +got):\n%s", diff)
