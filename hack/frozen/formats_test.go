@@ -160,8 +160,8 @@ var notFormats = map[string]string{
 		pkg/machine/machineapi.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored
 		pkg/upgrade.*Plan pkg/upgrade.Progress pkg/upgrade.Request pkg/upgrade.Status
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
-	"Kubernetes, LUKS or Tang defines it": `
-		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/linux/luks.metadata
+	"Kubernetes, OCI, LUKS or Tang defines it": `
+		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
 		pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
 	"it reads the version of other formats": "pkg/cluster/versioned.Unmarshal",

@@ -51,7 +51,7 @@ func TestNativeBadInputs(t *testing.T) {
 	)
 	large, flipped := randomImage(t, "example.com/large:1", 60), randomImage(t, "example.com/flipped:1", 30)
 	flipped[len(flipped)/2] ^= 1 // only containerd compares the digest
-	spec := first("inputs", "10.88.0.237")
+	spec := first("inputs", "10.88.0.243")
 	spec.config += "boot_cmd: ['mkdir -p " + root + " && mount -t tmpfs -o size=100m images " + root + "']\n"
 	spec.files = map[string][]byte{
 		images + "large.tar": large, images + "half.tar": large[:len(large)/2], images + "flipped.tar": flipped,
