@@ -97,7 +97,7 @@ func TestValidate(t *testing.T) {
 		{"bits beyond", func(m *Membership) { m.Settings.PodCIDRs = prefixes("10.42.1.0/16") }, "10.42.0.0/16"},
 		{"tiny", func(m *Membership) { m.Settings.ServiceCIDRs = prefixes("10.43.0.0/30") }, "too small"},
 		{"overlap", func(m *Membership) { m.Settings.ServiceCIDRs = prefixes("10.42.128.0/20") }, "overlap"},
-		{"flannel", func(m *Membership) { m.Settings.Flannel = "udp" }, keyFlannel},
+		{"flannel", func(m *Membership) { m.Settings.Flannel = "udp" }, KeyFlannel},
 		{"domain", func(m *Membership) { m.Settings.ClusterDomain = "a b" }, keyDomain},
 		{"datastore", func(m *Membership) { m.Settings.Datastore = "paper" }, KeyDatastore},
 		{"datastore not known", func(m *Membership) { m.Settings.Datastore = "" }, ""},
