@@ -42,7 +42,7 @@ func TestNativeTraefik(t *testing.T) {
 		"{apiVersion: traefik.io/v1alpha1, kind: Middleware, metadata: {name: small}, spec: {compress: {}}}",
 		"{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {routes: [{match: 'PathPrefix(`/`)', services: [{name: web, port: 8080}]}]}}")
 	serves(t, "10.88.0.41")
-	showsProblem(t, s, problem.ChartFailed, "^HelmChart kube-system/traefik: .*quantities")
+	showsProblem(t, s, problem.ChartFailed, "^HelmChart kube-system/traefik: .*quantit")
 
 	t.Run("redirect and dashboard", s.testRedirect)
 	t.Run("public configurations", s.testPublic)

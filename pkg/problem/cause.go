@@ -14,15 +14,10 @@ var knownCauses = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(strings.Join([]string{
 		`\b(?:[sS]ecrets?|[cC]onfig[mM]aps?|persistentvolumeclaims?|storageclass(?:\.storage\.k8s\.io)?|serviceaccounts?|namespaces?|[rR]untime[cC]lass|chart) "` + name + `" not found`,
 		`couldn't find key ` + name + ` in (?:Secret|ConfigMap) ` + name + `/` + name,
-		`violates? PodSecurity "(?:baseline|restricted):[\w.]+"`,
-		`(?:admission|calling) webhook "` + name + `"`,
-		`ValidatingAdmissionPolicy '` + name + `'`,
-		`(?:exceeded|failed) quota: ` + name,
 		`no matches for kind "\w+" in version "[\w./-]+"`,
-		`\.(?:spec|data|stringData|metadata)\.[\w.-]+: expected (?:string|numeric|boolean|list|map)`,
-		`\bspec\.[\w.\[\]]+: (?:Required value|Invalid value|Forbidden|field not declared in schema)`,
-		`spec\.\w+ has no effect|hides previous definition|is deprecated|unknown field "[\w.\[\]-]+"`,
-		`quantities must match|field is immutable|database space exceeded|context deadline exceeded|timed out waiting|failurePolicy is abort`,
+		`\bspec\.[\w.\[\]]+: (?:Required value|Invalid value|Forbidden)`,
+		`spec\.\w+ has no effect|hides previous definition|is deprecated`,
+		`field is immutable|context deadline exceeded|timed out waiting|failurePolicy is abort`,
 		`executable file not found|exec format error|no such file or directory|not a directory|permission denied|operation not permitted`,
 		`read-only file system|no space left on device|cannot allocate memory|too many open files|input/output error`,
 		`no such host|server misbehaving|connection refused|connection reset|network is unreachable|no route to host|i/o timeout`,
@@ -37,6 +32,9 @@ const maxCauses = 3
 
 // Cause returns those phrases of another program's message that are known to quote no value, or "".
 func Cause(message string) string {
+	if said := Rephrase(message); said != "" {
+		return said
+	}
 	var phrases []string
 	for _, phrase := range knownCauses().FindAllString(message, -1) {
 		if len(phrases) < maxCauses && !slices.Contains(phrases, phrase) {

@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // failure is an error with two texts. The errors of parsers and of the API server quote values, also those of Secrets. So the full text
@@ -53,58 +54,6 @@ func several(all []error) error {
 	return &failure{full: strings.Join(full, "\n") + rest, summary: strings.Join(summaries, "; ") + rest}
 }
 
-// fieldPath matches as much of the path of a field as cannot be a value.
-const fieldPath = `((?:[\w./-]|\[[\w./-]+\]|\[name="[\w./-]+"\])*)`
-
-// phrase is a part of a message that quotes no value, and what to say for it.
-type phrase struct {
-	pattern  *regexp.Regexp
-	template string
-}
-
-func says(pattern, template string) phrase { return phrase{regexp.MustCompile(pattern), template} }
-
-// typedPatch begins the API server's error for an object that does not fit the schema of its kind.
-const typedPatch = `^failed to create typed patch object \([^)]*\): (?:errors:\s+)?\.?` + fieldPath + `.*?: `
-
-// phrases are for errors and warnings that have no type. The first that matches counts.
-var phrases = []phrase{
-	says(`^error converting YAML to JSON: yaml: (line \d+: [\w ',:%<>!\[\]{}-]+)$`, "$1"), // the parser's constants
-	says(`^error converting YAML to JSON|^invalid Yaml document separator`, "it is not valid YAML"),
-	says(`^error unmarshaling JSON`, "it is not an object with keys and values"),
-	says(typedPatch+`expected string`, "$1 must be text: put it in quotes"),
-	says(typedPatch+`expected numeric`, "$1 must be a number"),
-	says(typedPatch+`expected boolean`, "$1 must be true or false"),
-	says(typedPatch+`expected map`, "$1 must be keys and values: check the indentation, and the space after each colon"),
-	says(typedPatch+`expected list`, "$1 must be a list"),
-	says(typedPatch+`field not declared in schema`, "$1 is an unknown field"),
-	says(typedPatch, "$1 does not fit the schema"),
-	says(`^(admission webhook "[\w.-]+" denied the request)`, "$1"),
-	says(`(failed calling webhook "[\w.-]+")`, "$1"),
-	says(`(ValidatingAdmissionPolicy '[\w.:-]+') with binding '[\w.:-]+'`, "it violates the $1"),
-	says(`((?:would violate|violates) PodSecurity "[\w.:]+"(?:: [\w -]+\w)?)`, "$1"),
-	says(`(exceeded|failed) quota: ([\w.-]+)`, "the ResourceQuota $2 refuses it"),
-	says(`namespace ([\w-]+) because it is being terminated`, "the namespace $1 is being deleted"),
-	says(`database space exceeded`, "the store is full"),
-	says(`(?i)request (entity |is )too large|larger than max`, "it is too large for the API server"),
-	says(`illegal base64 data`, "a value is not base64; stringData takes plain text"),
-	says(`quantities must match`, "a quantity is not valid; write it like 100m or 64Mi"),
-	says(`unknown field "`+fieldPath, "$1 is an unknown field"),
-	says(`^`+fieldPath+`: (hides previous definition of "\w+")`, "$1: $2"),
-	says(`^((?:[\w.]+/)?v\d\w* [A-Z]\w* is deprecated(?: in v[\d.]+\+)?)`, "$1"),
-	says(`^`+fieldPath+`: deprecated`, "$1 is deprecated"),
-}
-
-// rephrase returns what phrases say for a message, or "".
-func rephrase(message string) string {
-	for _, p := range phrases {
-		if match := p.pattern.FindStringSubmatchIndex(message); match != nil {
-			return string(p.pattern.ExpandString(nil, p.template, message, match))
-		}
-	}
-	return ""
-}
-
 // summarize returns the field and the kind of an error, and never a value. What it does not know, it does not quote.
 func summarize(err error) string {
 	if f, ok := errors.AsType[*failure](err); ok {
@@ -115,12 +64,12 @@ func summarize(err error) string {
 	}
 	answer, ok := errors.AsType[*apierrors.StatusError](err)
 	if !ok {
-		return cmp.Or(rephrase(err.Error()), "the API server cannot be reached, or the object cannot be sent")
+		return cmp.Or(problem.Rephrase(err.Error()), "the API server cannot be reached, or the object cannot be sent")
 	}
-	return cmp.Or(rephrase(answer.Error()), summarizeStatus(answer.ErrStatus))
+	return cmp.Or(problem.Rephrase(answer.Error()), summarizeStatus(answer.ErrStatus))
 }
 
-var leadingField = regexp.MustCompile(`^` + fieldPath)
+var leadingField = regexp.MustCompile(`^` + problem.FieldPath)
 
 // causes are the words for the kinds of errors that validation finds.
 var causes = map[metav1.CauseType]string{
@@ -156,7 +105,7 @@ func withPodSecurityAdvice(err error, namespace string) error {
 
 // summary returns the object and the kind of a warning, and never a value.
 func (w warning) summary() string {
-	text := rephrase(w.Text)
+	text := problem.Rephrase(w.Text)
 	if field := leadingField.FindString(w.Text); text == "" && strings.Contains(field, ".") && strings.HasPrefix(w.Text, field+": ") {
 		text = "the API server warns about " + field
 	}
