@@ -119,7 +119,7 @@ func TestUpgradeIsFollowed(t *testing.T) {
 	if len(steps) == 0 || !strings.HasPrefix(steps[0], "write root: 50 %") {
 		t.Errorf("steps %q; want write root at 50 %%", steps)
 	}
-	want := []string{"upgrade {Version:1.1.0 Source: NoReboot:true Prepare:false Restart:false DropDrivers:[] ByItself:false Order: DrainLimit:0s}", "upgrade is done"}
+	want := []string{"upgrade {Version:1.1.0 Source: NoReboot:true Prepare:false Restart:false DropDrivers:[] ByItself:false Order: DrainLimit:0s origin:0}", "upgrade is done"}
 	if diff := cmp.Diff(want, m.told); diff != "" {
 		t.Errorf("told (-want +got):\n%s", diff)
 	}
@@ -173,7 +173,7 @@ func TestRequests(t *testing.T) {
 		t.Errorf("UpgradeStatus = %+v, %v", st, err)
 	}
 	want := []string{
-		"plan {Version:1.2.0 Source:file:///mnt NoReboot:false Prepare:false Restart:false DropDrivers:[] ByItself:false Order: DrainLimit:0s}", "roll back: the till", "cancel: not today", "clear 1.1.0-rc.1",
+		"plan {Version:1.2.0 Source:file:///mnt NoReboot:false Prepare:false Restart:false DropDrivers:[] ByItself:false Order: DrainLimit:0s origin:0}", "roll back: the till", "cancel: not today", "clear 1.1.0-rc.1",
 		`read channel stable of "https://u:p@host/r?x"`,
 	}
 	if diff := cmp.Diff(want, m.told); diff != "" {
