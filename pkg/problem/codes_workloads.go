@@ -50,6 +50,8 @@ var (
 var (
 	PodRefused = define("PodRefused", Error, Workloads, "The API server refuses the pods of a workload.",
 		"See `kubectl describe` of the workload.")
+	StaticPodRefused = define("StaticPodRefused", Error, Workloads, "The kubelet has made no pod of a file in the directory of static pods.",
+		"Fix or delete the file. `cairnctl logs node` says what is wrong with it.")
 	PodUnschedulable = define("PodUnschedulable", Error, Workloads, "No node can run a pod.",
 		"See `kubectl describe pod`.")
 	ClaimUnbound = define("ClaimUnbound", Error, Workloads, "A pod waits for a claim that gets no volume.",

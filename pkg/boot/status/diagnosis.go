@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -127,7 +128,7 @@ func (d *diagnosis) servers() {
 	case len(d.ServersElsewhere) > 0 && len(d.Addresses) > 0:
 		d.add(problem.ServersElsewhere.New("", "this machine is at %s, its servers were in another network at %s, and they answer neither there nor by multicast DNS",
 			d.Addresses[0].Prefix, strings.Join(d.ServersElsewhere, ", ")))
-	case d.Role == RoleAgent && nodeCutOff && len(silent) > 0 && len(silent) == len(d.Links):
+	case d.Role == config.RoleAgent && nodeCutOff && len(silent) > 0 && len(silent) == len(d.Links):
 		d.addSince(d.Node.LastReadyS, problem.ServersUnreachable.New("",
 			"%s", problem.WithCause("no server answers at "+strings.Join(silent, ", "), d.Links[0].Problem)))
 	default:

@@ -82,13 +82,6 @@ type Status struct {
 	Hardware Hardware `json:"hardware,omitzero"`
 }
 
-// Roles, as in Status.Role.
-const (
-	RoleServer  = "server"
-	RoleAgent   = "agent"
-	RoleWitness = "witness"
-)
-
 // Hardware is the machine's serial number, its temperature, its load, and its free disk and memory. What the machine does not tell is zero.
 type Hardware struct {
 	Serial       string       `json:"serial,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -41,11 +42,11 @@ func TestConclude(t *testing.T) {
 		{"just booted", Status{UptimeS: 29, Processes: starting}, codes{problem.ProcessStarting}, "wait a minute"},
 		{"starts slowly", process(starting[0]), codes{problem.ProcessStarting}, "it is starting. See `cairnctl logs node`"},
 		{"an agent boots without a server", Status{
-			UptimeS: 29, Role: RoleAgent, Processes: starting, Node: unreachable, Links: []Link{{"10.0.0.1:6443", "dial tcp: no route to host"}},
+			UptimeS: 29, Role: config.RoleAgent, Processes: starting, Node: unreachable, Links: []Link{{"10.0.0.1:6443", "dial tcp: no route to host"}},
 		}, codes{problem.ServersUnreachable, problem.ProcessStarting, problem.APIUnreachable}, "no server answers at 10.0.0.1:6443: no route to host"},
-		{"an agent has not tried yet", Status{Role: RoleAgent, Processes: starting, Node: &Node{}, Links: []Link{{"a", Connecting}}},
+		{"an agent has not tried yet", Status{Role: config.RoleAgent, Processes: starting, Node: &Node{}, Links: []Link{{"a", Connecting}}},
 			codes{problem.ProcessStarting, problem.NodeNotReady}, "wait a minute"},
-		{"one of two servers is off", Status{Role: RoleAgent, Node: node, Links: []Link{{"a", "i/o timeout"}, {"b", ""}}}, codes{problem.RemoteLinkDown}, "Healthy."},
+		{"one of two servers is off", Status{Role: config.RoleAgent, Node: node, Links: []Link{{"a", "i/o timeout"}, {"b", ""}}}, codes{problem.RemoteLinkDown}, "Healthy."},
 		{"crashed", process(Process{Name: "control", State: "backoff", LastExit: "exit status 1", Failures: 1, LastError: "bad flag"}),
 			codes{problem.ProcessCrashing}, "it has ended (exit status 1): bad flag"},
 		{"starts after a crash", process(Process{Name: "control", State: "starting", LastExit: "exit status 1", Failures: 1, LastError: "bad flag"}),

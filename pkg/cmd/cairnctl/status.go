@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -82,7 +83,7 @@ func printFacts(t io.Writer, st status.Status) {
 	if st.Role != "" {
 		fmt.Fprintf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
 	}
-	if st.Role != status.RoleWitness {
+	if st.Role != config.RoleWitness {
 		fmt.Fprintf(t, "Node\t%s\n", nodeText(st))
 	}
 	printUsage(t, st.Hardware)

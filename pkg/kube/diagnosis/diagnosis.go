@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -31,8 +32,8 @@ type view struct {
 	pods     []corev1.Pod
 	warnings map[types.UID]corev1.Event // the newest Warning of each object
 	claims   unboundClaims
-	running  map[types.UID]bool // the pods with a running container on this machine; nil if the runtime does not tell
-	// controllers are the Deployments, StatefulSets and DaemonSets by their UID, and by the UIDs of their ReplicaSets.
+	running  map[string]bool // see runningPods
+	// controllers are the workloads of the kinds that Kubernetes has, by their UID. A Deployment is also under those of its ReplicaSets.
 	controllers map[types.UID]*workload
 }
 
@@ -55,7 +56,8 @@ func Cluster(ctx context.Context, client kubernetes.Interface, own string) probl
 		found = append(found, v.ofNode(&n)...)
 	}
 	refused, err := refusedWorkloads(ctx, client, v.warnings)
-	return slices.Concat(found, cutOff(ctx, nodes.Items, own), refused, v.ofWorkloads(), Failed("workloads", err), unavailableAPIs(ctx, client, v.now))
+	return slices.Concat(found, cutOff(ctx, nodes.Items, own), refused, v.ofStaticPods(layout.StaticPodDir), v.ofWorkloads(),
+		Failed("workloads", err), unavailableAPIs(ctx, client, v.now))
 }
 
 // Node returns the problems of one node and of its pods. It needs only the rights of that node.
@@ -73,7 +75,7 @@ func Node(ctx context.Context, client kubernetes.Interface, name string) problem
 	if n := v.nodes[name]; n != nil {
 		found = v.ofNode(n)
 	}
-	return slices.Concat(found, cutOff(ctx, nodes.Items, name), v.ofOwnPods())
+	return slices.Concat(found, cutOff(ctx, nodes.Items, name), v.ofStaticPods(layout.StaticPodDir), v.ofOwnPods())
 }
 
 // Failed returns the problem of a source that could not list its objects. It is empty if err is nil.

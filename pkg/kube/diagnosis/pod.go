@@ -38,7 +38,10 @@ func Pod(pod *corev1.Pod, warning string, now time.Time) (problem.Problem, bool)
 		}
 	}
 	p := why.code.New(podName(pod), "%s", why.text).WithRemedy("%s", cmp.Or(why.remedy, Describe("pod", pod.Namespace, pod.Name)))
-	return p.From(lastChange(pod)), why.code != ""
+	if why.code != problem.PodCrashing { // each crash changes the pod, and nobody knows when the first one was
+		p = p.From(lastChange(pod))
+	}
+	return p, why.code != ""
 }
 
 // obstacle keeps a pod from running. The zero value is none.
@@ -103,9 +106,9 @@ func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus, now time.Time) obs
 	}
 	// Between two pauses a container that keeps failing runs for a moment, and is terminated for another.
 	switch {
-	case runsBetweenCrashes(c, now):
+	case runsBetweenCrashes(c, now) && endedTooSoon(pod, c, c.LastTerminationState.Terminated):
 		return crashing(c.LastTerminationState.Terminated)
-	case hasFailed(c.State.Terminated) && c.RestartCount > 0:
+	case c.RestartCount > 0 && endedTooSoon(pod, c, c.State.Terminated):
 		return crashing(c.State.Terminated)
 	case isStartError(c):
 		return cannotStart(c.State.Terminated.Message)
@@ -123,15 +126,22 @@ func whyNotRunning(pod *corev1.Pod, c corev1.ContainerStatus, now time.Time) obs
 	return cannotStart(c.State.Waiting.Message)
 }
 
-// hasFailed reports whether a container's run ended with an error of its own. The reason "Unknown" is what a reboot leaves.
-func hasFailed(run *corev1.ContainerStateTerminated) bool {
-	return run != nil && run.ExitCode != 0 && run.Reason != "Unknown"
+// endedTooSoon reports whether a run of a container ended with an error of its own. One that is to run always must not keep ending without
+// an error either. The reason "Unknown" is what a reboot leaves.
+func endedTooSoon(pod *corev1.Pod, c corev1.ContainerStatus, run *corev1.ContainerStateTerminated) bool {
+	if run == nil || run.Reason == "Unknown" {
+		return false
+	}
+	isInit := slices.ContainsFunc(pod.Spec.InitContainers, func(spec corev1.Container) bool { return spec.Name == c.Name })
+	runsAlways := pod.Spec.RestartPolicy == corev1.RestartPolicyAlways && !isInit
+	short := run.FinishedAt.Sub(run.StartedAt.Time) < shortRun
+	return run.ExitCode != 0 || runsAlways && short && c.RestartCount > 1
 }
 
-// runsBetweenCrashes reports whether a container has just been restarted, not for the first time, after a short run that failed.
+// runsBetweenCrashes reports whether a container has just been restarted, not for the first time, after a short run.
 func runsBetweenCrashes(c corev1.ContainerStatus, now time.Time) bool {
 	last := c.LastTerminationState.Terminated
-	if c.State.Running == nil || c.RestartCount < 2 || !hasFailed(last) {
+	if c.State.Running == nil || c.RestartCount < 2 || last == nil {
 		return false
 	}
 	return last.FinishedAt.Sub(last.StartedAt.Time) < shortRun && now.Sub(c.State.Running.StartedAt.Time) < shortRun

@@ -56,6 +56,9 @@ func lacksPods(ctx context.Context, client kubernetes.Interface, o corev1.Object
 	case "ReplicaSet":
 		s, err := client.AppsV1().ReplicaSets(o.Namespace).Get(ctx, o.Name, get)
 		return err == nil && s.UID == o.UID && s.Status.Replicas < ptr.Deref(s.Spec.Replicas, 1), err
+	case "ReplicationController":
+		c, err := client.CoreV1().ReplicationControllers(o.Namespace).Get(ctx, o.Name, get)
+		return err == nil && c.UID == o.UID && c.Status.Replicas < ptr.Deref(c.Spec.Replicas, 1), err
 	case "StatefulSet":
 		s, err := client.AppsV1().StatefulSets(o.Namespace).Get(ctx, o.Name, get)
 		return err == nil && s.UID == o.UID && s.Status.Replicas < ptr.Deref(s.Spec.Replicas, 1), err

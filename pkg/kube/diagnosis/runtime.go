@@ -6,7 +6,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"k8s.io/apimachinery/pkg/types"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 	kubelettypes "k8s.io/kubelet/pkg/types"
 
@@ -15,9 +14,9 @@ import (
 
 const runtimeTimeout = 2 * time.Second
 
-// runningPods returns the pods that have a running container on this machine. The API may not know that: while the store refuses writes,
+// runningPods returns the pods, as NAMESPACE/NAME, that have a running container on this machine. The API may not know that: while the store refuses writes,
 // it shows an evicted pod as Running. It returns nil if containerd does not answer, which is a problem of its own.
-func runningPods(ctx context.Context) map[types.UID]bool {
+func runningPods(ctx context.Context) map[string]bool {
 	conn, err := grpc.NewClient("unix://"+layout.ContainerdSocket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return nil
@@ -30,9 +29,9 @@ func runningPods(ctx context.Context) map[types.UID]bool {
 	if err != nil {
 		return nil
 	}
-	pods := map[types.UID]bool{}
+	pods := map[string]bool{}
 	for _, c := range list.Containers {
-		pods[types.UID(c.Labels[kubelettypes.KubernetesPodUIDLabel])] = true
+		pods[c.Labels[kubelettypes.KubernetesPodNamespaceLabel]+"/"+c.Labels[kubelettypes.KubernetesPodNameLabel]] = true
 	}
 	return pods
 }

@@ -76,14 +76,12 @@ func isCalledReady(pod *corev1.Pod) bool {
 	return pod.DeletionTimestamp == nil && !hasEnded(pod) && condition(pod, corev1.PodReady).Status == corev1.ConditionTrue
 }
 
-// endedUnseen reports whether the API calls a pod of this machine ready, and none of its containers runs. The runtime knows a static pod
-// by another UID than the API.
+// endedUnseen reports whether the API calls a pod of this machine ready, and none of its containers runs.
 func (v view) endedUnseen(pod *corev1.Pod) bool {
 	if v.running == nil || pod.Spec.NodeName != v.own || pod.Spec.RestartPolicy != corev1.RestartPolicyAlways {
 		return false
 	}
-	_, static := pod.Annotations[corev1.MirrorPodAnnotationKey]
-	return !static && isCalledReady(pod) && !v.running[pod.UID]
+	return isCalledReady(pod) && !v.running[pod.Namespace+"/"+pod.Name]
 }
 
 // whyStuck says why a pod does not run. The state of a pod on a dead node is old, and says nothing.
@@ -108,6 +106,10 @@ func (v view) whyLost(w *workload, pod *corev1.Pod, serving int) (problem.Proble
 		return rejection(pod), isRejected(pod) && (v.now.Sub(lastChange(pod)) < startTime || !slices.ContainsFunc(w.pods, isLive))
 	case serving > 0 || node == v.own || !v.isOnDeadNode(pod):
 		return problem.Problem{}, false
+	}
+	if v.nodes[node] == nil {
+		return problem.PodOnDeadNode.New(podName(pod), "its node %s does not exist", node).
+			WithRemedy("Kubernetes deletes the pod in a minute. If its spec has a nodeName, correct that."), true
 	}
 	remedy := fmt.Sprintf("Switch %[1]s on. If it is gone for good, run `kubectl delete node %[1]s`", node)
 	if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }) {
@@ -156,10 +158,7 @@ func lastChange(pod *corev1.Pod) time.Time {
 func (v view) shortage(w *workload, serving int, hasCause bool) problem.Problem {
 	since, patience := w.changed, readyTime
 	for _, pod := range w.pods {
-		if hasEnded(pod) {
-			continue
-		}
-		if changed := lastChange(pod); changed.After(since) && !hasCause {
+		if changed := lastChange(pod); changed.After(since) && !hasCause { // with a cause, there may be a new pod every second
 			since = changed
 		}
 		if pod.Status.Phase == corev1.PodPending {

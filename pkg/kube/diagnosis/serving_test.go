@@ -2,7 +2,10 @@ package diagnosis
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -47,6 +50,11 @@ func ready(p *corev1.Pod)       { p.Status.Conditions[2].Status = corev1.Conditi
 func terminating(p *corev1.Pod) { p.DeletionTimestamp = new(ago(time.Minute)) }
 func starts(p *corev1.Pod)      { p.Status.Phase = corev1.PodPending }
 
+func completes(p *corev1.Pod) {
+	c := &p.Status.ContainerStatuses[0]
+	c.RestartCount, c.State.Terminated = 2, &corev1.ContainerStateTerminated{Reason: "Completed"}
+}
+
 func failed(reason string) func(*corev1.Pod) {
 	return func(p *corev1.Pod) {
 		p.Status.Phase, p.Status.Reason, p.Status.Message = corev1.PodFailed, reason, "tulip"
@@ -57,7 +65,7 @@ func failed(reason string) func(*corev1.Pod) {
 func shop(kind string, wanted int32, pods []corev1.Pod) view {
 	meta := metav1.ObjectMeta{Namespace: "shop", Name: "web", UID: "web", CreationTimestamp: ago(time.Hour)}
 	v := view{
-		now: now, own: "hub", pods: pods, running: map[types.UID]bool{},
+		now: now, own: "hub", pods: pods, running: map[string]bool{},
 		nodes: byName([]corev1.Node{node("hub", corev1.ConditionTrue), node("till", corev1.ConditionTrue), node("dead", corev1.ConditionUnknown)}),
 	}
 	owner := ownedBy(kind, "web")
@@ -110,6 +118,11 @@ func TestWorkloads(t *testing.T) {
 		{"a bare pod is evicted", "Pod", 0, pods{pod("till", hour, failed("Evicted"))}, codes{problem.PodRejected}, "create it again"},
 		{"evicted unseen", "Deployment", 1, pods{pod("hub", hour, ready)}, codes{problem.PodNotRunning, down}, ""},
 		{"crashes", "Deployment", 1, pods{pod("till", 0, waits("CrashLoopBackOff", ""))}, codes{problem.PodCrashing, down}, ""},
+		{"keeps ending with 0", "Deployment", 1, pods{pod("till", 0, completes)}, codes{problem.PodCrashing, down}, "exit code 0"},
+		{"its init container has run again", "Deployment", 1, pods{pod("till", hour, ready, completes, func(p *corev1.Pod) {
+			p.Spec.InitContainers, p.Status.InitContainerStatuses, p.Status.ContainerStatuses = p.Spec.Containers, p.Status.ContainerStatuses, nil
+		})}, nil, ""},
+		{"names a node that never was", "Pod", 0, pods{pod("ghost", 0)}, codes{problem.PodOnDeadNode}, "does not exist"},
 		{"warms up", "Deployment", 1, pods{pod("till", minute)}, codes{degraded}, "0 of 1 pods"},
 		{"pulls its image", "Deployment", 1, pods{pod("till", 4*minute, starts)}, codes{degraded}, ""},
 		{"never passes its probe", "Deployment", 1, pods{pod("till", 3*minute)}, codes{down}, "`kubectl -n shop describe deployment web`"},
@@ -130,7 +143,7 @@ func TestWorkloads(t *testing.T) {
 
 func TestPodThatRunsHere(t *testing.T) {
 	v := shop("Deployment", 1, []corev1.Pod{pod("hub", time.Hour, ready)})
-	for _, running := range []map[types.UID]bool{{"web-0": true}, nil} {
+	for _, running := range []map[string]bool{{"shop/web-0": true}, nil} {
 		v.running = running
 		if got := v.ofWorkloads(); len(got) > 0 {
 			t.Errorf("with the running pods %v: %v; want no problem", running, got)
@@ -183,5 +196,30 @@ func TestFrozenProblems(t *testing.T) {
 	}}
 	if diff := cmp.Diff(want, reportedBy(&n)); diff != "" {
 		t.Errorf("problems (-want +got):\n%s", diff)
+	}
+}
+
+func TestStaticPods(t *testing.T) {
+	dir := t.TempDir()
+	v := shop("Node", 0, []corev1.Pod{pod("hub", time.Hour)})
+	v.pods[0].Name, v.running["default/unmirrored-hub"] = "mirrored-hub", true
+	for name, text := range map[string]string{
+		"mirrored.yaml": "metadata: {name: mirrored, namespace: shop}", "unmirrored.json": `{"metadata": {"name": "unmirrored"}}`,
+		"refused.yaml": "metadata: {name: refused}", "broken.yaml": "kind: [", ".hidden": "", "new.yaml": "metadata: {name: new}",
+	} {
+		path, written := filepath.Join(dir, name), now.Add(-time.Hour)
+		if name == "new.yaml" {
+			written = now
+		}
+		if err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Chtimes(path, written, written)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var got []string
+	for _, p := range v.ofStaticPods(dir) {
+		got = append(got, filepath.Base(p.Object))
+	}
+	if want := []string{"broken.yaml", "refused.yaml"}; !slices.Equal(got, want) {
+		t.Errorf("ofStaticPods() names %v; want %v", got, want)
 	}
 }

@@ -39,10 +39,15 @@ func listControllers(ctx context.Context, client kubernetes.Interface) (map[type
 	replicaSets, replicaSetsErr := apps.ReplicaSets("").List(ctx, cached)
 	statefulSets, statefulSetsErr := apps.StatefulSets("").List(ctx, cached)
 	daemonSets, daemonSetsErr := apps.DaemonSets("").List(ctx, cached)
-	if err := cmp.Or(deploymentsErr, replicaSetsErr, statefulSetsErr, daemonSetsErr); err != nil {
+	legacy, legacyErr := client.CoreV1().ReplicationControllers("").List(ctx, cached)
+	if err := cmp.Or(deploymentsErr, replicaSetsErr, statefulSetsErr, daemonSetsErr, legacyErr); err != nil {
 		return nil, err
 	}
-	return controllersOf(deployments.Items, replicaSets.Items, statefulSets.Items, daemonSets.Items), nil
+	all := controllersOf(deployments.Items, replicaSets.Items, statefulSets.Items, daemonSets.Items)
+	for _, c := range legacy.Items {
+		all[c.UID] = newWorkload("ReplicationController", c.ObjectMeta, ptr.Deref(c.Spec.Replicas, 1))
+	}
+	return all, nil
 }
 
 // controllersOf returns view.controllers.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 	"github.com/cairn-os/cairn/pkg/problem"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
@@ -33,7 +34,7 @@ func (i *Inspector) cluster(ctx context.Context, st status.Status) (found proble
 		return nil
 	}
 	socket := i.paths.Control
-	if st.Role == status.RoleAgent {
+	if st.Role == config.RoleAgent {
 		socket = i.paths.Node
 	}
 	ctx, cancel := context.WithTimeout(ctx, ClusterTime+time.Second)
@@ -91,5 +92,5 @@ func cutOff(st status.Status) bool {
 
 // linked reports whether cairnd is connected to a server. It may be so while the kubelet is not.
 func linked(st status.Status) bool {
-	return st.Role == status.RoleAgent && slices.ContainsFunc(st.Links, func(l status.Link) bool { return l.Problem == "" })
+	return st.Role == config.RoleAgent && slices.ContainsFunc(st.Links, func(l status.Link) bool { return l.Problem == "" })
 }

@@ -13,12 +13,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // overlap says which network of the machine overlaps one of its cluster, or returns "".
 func (i *Inspector) overlap(st status.Status) string {
 	member, err := membership.Load(i.path(membership.Path))
-	if err != nil || st.Role == status.RoleWitness {
+	if err != nil || st.Role == config.RoleWitness {
 		return ""
 	}
 	return st.OverlapWith(slices.Concat(member.Settings.PodCIDRs, member.Settings.ServiceCIDRs))

@@ -90,8 +90,9 @@ func (g *Guard) problems() (all problem.List) {
 		all = append(all, problem.AdmissionDenied.New(by.String(), denies, r.request).
 			WithRemedy("Make it admit the request, or remove it with `kubectl delete %s %s`.", strings.ToLower(string(by.Kind)), target))
 	}
+	// Denials come first: a policy may also deny the removal of a webhook.
 	slices.SortStableFunc(all, func(a, b problem.Problem) int {
-		return cmp.Or(cmp.Compare(a.Object, b.Object), cmp.Compare(a.Code, b.Code))
+		return cmp.Or(cmp.Compare(a.Code, b.Code), cmp.Compare(a.Object, b.Object))
 	})
 	// The webhooks of one configuration usually share their pods.
 	return slices.CompactFunc(all, func(a, b problem.Problem) bool { return a.Object == b.Object && a.Code == b.Code })
