@@ -174,7 +174,7 @@ var unread = []struct {
 }
 
 // registration lists the kubelet's arguments that count only when it registers its Node, and the keys that work at any time.
-var registration = map[string]string{"node-labels": "cairn.labels", "register-with-taints": "cairn.taints"}
+var registration = map[string]string{"node-labels": "cairn.labels", "register-with-taints": "cairn.taints", "hostname-override": "hostname"}
 
 // checkUnread returns an error for each key with a new value that this machine never reads.
 func (m *member) checkUnread(from, to *config.Config) (errs []error) {
@@ -188,7 +188,7 @@ func (m *member) checkUnread(from, to *config.Config) (errs []error) {
 	}
 	for _, s := range added {
 		if name, _, _ := strings.Cut(s.Value, "="); s.Path == "cairn.cluster.kubelet_args" && registration[name] != "" {
-			errs = append(errs, fmt.Errorf("%s has %s, which has no effect on a Node that exists: use %s", s.Path, name, registration[name]))
+			errs = append(errs, fmt.Errorf("%s has %s, which cannot change a Node that exists: use %s", s.Path, name, registration[name]))
 		}
 	}
 	return errs

@@ -81,6 +81,7 @@ func TestFixedKeys(t *testing.T) {
 		{"labels on a witness", witness, joined + ", role: witness", joined + ", role: witness, labels: {a: b}", "labels", ""},
 		{"labels by the kubelet", first, "", "cluster: {kubelet_args: [node-labels=a=b]}", "cluster.kubelet_args", ""},
 
+		{"a name by the kubelet", first, "", "cluster: {kubelet_args: [hostname-override=z]}", "cluster.kubelet_args", ""},
 		{"an old argument moves up", first, "cluster: {kubelet_args: [v=2, node-labels=a=b]}", "cluster: {kubelet_args: [node-labels=a=b]}", "", ""},
 		{"no cluster yet", t.TempDir(), "", pods, "", ""},
 		{"the cluster's own values", first, "", "cluster: {pod_cidr: [10.42.0.0/16], flannel: vxlan, disable: [traefik]}", "", ""},
