@@ -28,7 +28,7 @@ type right struct {
 var rights = []right{
 	{level: remote.View, command: "help", args: true},
 	{level: remote.View, command: "version"},
-	{level: remote.View, command: "status"},
+	{level: remote.View, command: "status", flags: "verbose"},
 	{level: remote.View, command: "logs", args: true, flags: "follow lines previous"},
 	{level: remote.View, command: "support", flags: "file=-"},
 	{level: remote.View, command: "volumes"},
