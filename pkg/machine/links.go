@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -23,8 +24,8 @@ import (
 type links struct {
 	site site
 
-	mu       sync.Mutex
-	problems map[string]string // by server; empty if its link is up
+	mu     sync.Mutex
+	states map[string]status.Link // by server
 }
 
 // run keeps the links until ctx ends.
@@ -60,15 +61,11 @@ func (l *links) servers() []string {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	problems := map[string]string{}
+	states := map[string]status.Link{}
 	for _, server := range all {
-		problem, known := l.problems[server]
-		if !known {
-			problem = status.Connecting
-		}
-		problems[server] = problem
+		states[server] = cmp.Or(l.states[server], status.Link{Server: server, Problem: status.Connecting})
 	}
-	l.problems = problems
+	l.states = states
 	return all
 }
 
@@ -94,20 +91,21 @@ func (l *links) tls() (*tls.Config, error) {
 func (l *links) report(server string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, wanted := l.problems[server]; !wanted {
+	if _, wanted := l.states[server]; !wanted {
 		return
 	}
-	l.problems[server] = ""
+	state := status.Link{Server: server}
 	if err != nil {
-		l.problems[server] = plain(err.Error())
+		state.Problem, state.Refused = plain(err.Error()), errors.Is(err, tunnel.ErrRefused)
 	}
+	l.states[server] = state
 }
 
 func (l *links) status() (all []status.Link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, server := range slices.Sorted(maps.Keys(l.problems)) {
-		all = append(all, status.Link{Server: server, Problem: l.problems[server]})
+	for _, server := range slices.Sorted(maps.Keys(l.states)) {
+		all = append(all, l.states[server])
 	}
 	return all
 }

@@ -1,7 +1,6 @@
 package status
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -115,11 +114,13 @@ func (d *diagnosis) network() {
 	}
 }
 
+func (l Link) failed() bool { return l.Problem != "" && l.Problem != Connecting }
+
 // servers finds out whether the machine reaches its servers. cairnd's links tell that also while the kubelet waits.
 func (d *diagnosis) servers() {
 	var silent []string
 	for _, link := range d.Links {
-		if link.Problem != "" && link.Problem != Connecting {
+		if link.failed() && !link.Refused {
 			silent = append(silent, link.Server)
 		}
 	}
@@ -133,7 +134,7 @@ func (d *diagnosis) servers() {
 			"%s", problem.WithCause("no server answers at "+strings.Join(silent, ", "), d.Links[0].Problem)))
 	default:
 		for _, link := range d.Links {
-			if slices.Contains(silent, link.Server) {
+			if link.failed() {
 				d.add(problem.RemoteLinkDown.New("", "--node does not reach this machine through %s: %s", link.Server, link.Problem))
 			}
 		}

@@ -99,6 +99,7 @@ type Hardware struct {
 type Link struct {
 	Server  string `json:"server"`            // host:port
 	Problem string `json:"problem,omitempty"` // why the link is down; empty if it is up
+	Refused bool   `json:"refused,omitempty"` // the server answers, but gives no link
 }
 
 // Connecting is the Problem of a Link until its first attempt has ended.

@@ -19,6 +19,9 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
+// ErrRefused says that a server has answered, and gives no tunnel or link. What it refuses follows the text.
+var ErrRefused = errors.New("the server gives no")
+
 // keeper is the machine's end of tunnels or of links. It keeps one connection to each server, and serves HTTP/2 on it.
 type keeper struct {
 	kind      string // "tunnel" or "management connection", for messages
@@ -134,7 +137,7 @@ func (k *keeper) request(conn net.Conn, server string) error {
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusSwitchingProtocols {
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, 256)) // only explains the status
-		return fmt.Errorf("the server gives no %s: %s: %s", k.kind, answer.Status, strings.TrimSpace(string(text)))
+		return fmt.Errorf("%w %s: %s: %s", ErrRefused, k.kind, answer.Status, strings.TrimSpace(string(text)))
 	}
 	return nil
 }

@@ -90,7 +90,7 @@ func cutOff(st status.Status) bool {
 	return st.Store != nil && !st.Store.Healthy
 }
 
-// linked reports whether cairnd is connected to a server. It may be so while the kubelet is not.
+// linked reports whether a server answers cairnd. It may be so while the kubelet reaches none.
 func linked(st status.Status) bool {
-	return st.Role == config.RoleAgent && slices.ContainsFunc(st.Links, func(l status.Link) bool { return l.Problem == "" })
+	return st.Role == config.RoleAgent && slices.ContainsFunc(st.Links, func(l status.Link) bool { return l.Problem == "" || l.Refused })
 }
