@@ -2,7 +2,6 @@ package bootloader
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -10,8 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"time"
-
-	"github.com/gofrs/flock"
 
 	"golang.org/x/sys/unix"
 
@@ -91,19 +88,36 @@ func (d Dir) Do(change bool, f func() error) (err error) {
 	return errors.Join(f(), restore())
 }
 
-// lock locks a directory. The error wraps ErrBusy if somebody else has it for longer than limit.
+// lock locks a directory. flock(2) has no time limit, so a goroutine waits for it.
+// After the limit, that goroutine releases the lock as soon as it gets it. A library that polls would let waiters starve.
 func lock(dir string, limit time.Duration) (unlock func() error, err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	l := flock.New(dir, flock.SetFlag(os.O_RDONLY))
-	_, err = l.TryLockContext(ctx, 5*time.Millisecond)
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = ErrBusy
-	}
+	f, err := os.Open(dir)
 	if err != nil {
-		return nil, fmt.Errorf("lock %s: %w", dir, err)
+		return nil, err
 	}
-	return l.Unlock, nil
+	got := make(chan error, 1)
+	go func() {
+		err := unix.Flock(int(f.Fd()), unix.LOCK_EX)
+		for errors.Is(err, unix.EINTR) {
+			err = unix.Flock(int(f.Fd()), unix.LOCK_EX)
+		}
+		got <- err
+	}()
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case err := <-got:
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("lock %s: %w", dir, err), f.Close())
+		}
+		return f.Close, nil
+	case <-timer.C:
+		go func() {
+			<-got
+			_ = f.Close()
+		}()
+		return nil, fmt.Errorf("lock %s: %w", dir, ErrBusy)
+	}
 }
 
 // Read implements Disk. Anything but a regular file is empty.
