@@ -124,12 +124,13 @@ func (d *diagnosis) servers() {
 			silent = append(silent, link.Server)
 		}
 	}
-	nodeCutOff := d.Node != nil && !d.Node.Ready
+	agentNotReady := d.Role == config.RoleAgent && d.Node != nil && !d.Node.Ready
+	allSilent := len(silent) > 0 && len(silent) == len(d.Links)
 	switch {
 	case len(d.ServersElsewhere) > 0 && len(d.Addresses) > 0:
 		d.add(problem.ServersElsewhere.New("", "this machine is at %s, its servers were in another network at %s, and they answer neither there nor by multicast DNS",
 			d.Addresses[0].Prefix, strings.Join(d.ServersElsewhere, ", ")))
-	case d.Role == config.RoleAgent && nodeCutOff && len(silent) > 0 && len(silent) == len(d.Links):
+	case agentNotReady && allSilent:
 		d.addSince(d.Node.LastReadyS, problem.ServersUnreachable.New("",
 			"%s", problem.WithCause("no server answers at "+strings.Join(silent, ", "), d.Links[0].Problem)))
 	default:
