@@ -18,8 +18,8 @@ const module = "github.com/cairn-os/cairn/"
 // rooms lists the folders of the tree in import order: a package may import its own room and the rooms before it.
 // pkg/README.md says what lives in each.
 var rooms = []string{
-	"pkg/linux", "pkg/layout", "pkg/problem", "pkg/store", "pkg/cluster", "pkg/config", "pkg/boot", "pkg/upgrade", "pkg/backup", "pkg/machine", "pkg/kube",
-	"init", "pkg/cmd", "pkg/build", "hack", "pkg/structure",
+	"pkg/linux", "pkg/layout", "pkg/usertext", "pkg/problem", "pkg/store", "pkg/cluster", "pkg/config", "pkg/boot", "pkg/upgrade", "pkg/backup",
+	"pkg/machine", "pkg/kube", "init", "pkg/cmd", "pkg/build", "hack", "pkg/structure",
 }
 
 // kubernetes lists module prefixes that only the folders in knowsKubernetes may import. A process that links one of
