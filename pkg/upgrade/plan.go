@@ -3,10 +3,10 @@ package upgrade
 import (
 	"fmt"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/cairn-os/cairn/pkg/boot/drivers"
 	"github.com/cairn-os/cairn/pkg/boot/slot"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -103,10 +103,10 @@ func (p Plan) String() string {
 	if p.Resumes != "" {
 		fmt.Fprintf(&b, "It goes on with attempt %s.\n", p.Resumes)
 	}
-	w := tabwriter.NewWriter(&b, 0, 8, 2, ' ', 0)
+	w := table.New(&b)
 	fmt.Fprintln(w, "IMAGE\tSIZE\tIN PLACE\tFROM RUNNING SLOT\tDOWNLOAD\tCHUNKS\tDELTAS")
 	for _, i := range p.Images {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\n", i.Name, history.Bytes(i.Size), history.Bytes(i.Present), history.Bytes(i.Reuse),
+		table.Printf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\n", i.Name, history.Bytes(i.Size), history.Bytes(i.Present), history.Bytes(i.Reuse),
 			history.Bytes(i.Download), i.Chunks, i.Deltas)
 	}
 	_ = w.Flush() // writes to memory

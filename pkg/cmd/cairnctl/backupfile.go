@@ -9,7 +9,6 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // standardStream is the file name that stands for standard input or output.
@@ -54,27 +54,27 @@ func printVerified(w io.Writer, v backup.Verified) error {
 	} else {
 		fmt.Fprint(w, "This backup can be restored.\n\n")
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "Made\t%s on %s\n", v.Time.Format(time.RFC3339), v.Node)
-	fmt.Fprintf(t, "Release\t%s, Kubernetes %s\n", v.Release, v.Kubernetes)
+	t := table.New(w)
+	table.Printf(t, "Made\t%s on %s\n", v.Time.Format(time.RFC3339), v.Node)
+	table.Printf(t, "Release\t%s, Kubernetes %s\n", v.Release, v.Kubernetes)
 	switch {
 	case !v.Cluster:
 		fmt.Fprint(t, "Store\tnone: this is an agent's backup, with its volumes only\n")
 	case v.StoreBytes == 0:
 		fmt.Fprint(t, "Store\tnone: the cluster has an external datastore, which needs its own backup\n")
 	default:
-		fmt.Fprintf(t, "Store\t%d objects, %s\n", v.Objects, mebibytes(v.StoreBytes))
-		fmt.Fprintf(t, "Secrets\t%d, all decrypted\n", v.Secrets)
+		table.Printf(t, "Store\t%d objects, %s\n", v.Objects, mebibytes(v.StoreBytes))
+		table.Printf(t, "Secrets\t%d, all decrypted\n", v.Secrets)
 	}
 	if v.Cluster {
-		fmt.Fprintf(t, "CA hash\t%s\n", v.CAHash)
-		fmt.Fprintf(t, "Files\t%d in manifests, %d in static\n", v.Manifests, v.Static)
+		table.Printf(t, "CA hash\t%s\n", v.CAHash)
+		table.Printf(t, "Files\t%d in manifests, %d in static\n", v.Manifests, v.Static)
 	}
 	for _, volume := range v.Volumes {
-		fmt.Fprintf(t, "Claim\t%s, %s\n", volume, mebibytes(volume.UsedBytes))
+		table.Printf(t, "Claim\t%s, %s\n", volume, mebibytes(volume.UsedBytes))
 	}
 	for _, warning := range v.Warnings {
-		fmt.Fprintf(t, "Warning\t%s\n", warning)
+		table.Printf(t, "Warning\t%s\n", warning)
 	}
 	if len(v.Volumes)+len(v.Warnings) == 0 {
 		fmt.Fprint(t, "Claims\tnone: see `cairnctl help backup` for how a claim opts in\n")

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"path/filepath"
 	"slices"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup/target"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const fetchLong = `Copy a backup from the target of cairn.backup to a file, and print the file's path. It needs nothing but the config file.
@@ -75,10 +75,10 @@ func listBackupsCommand(root string) *cobra.Command {
 		if len(all) == 0 {
 			return printLines(w, []string{"The target holds no backup."})
 		}
-		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		t := table.New(w)
 		fmt.Fprintln(t, "NAME\tMADE (UTC)\tSIZE")
 		for _, f := range all {
-			fmt.Fprintf(t, "%s\t%s\t%.1f MB\n", f.Name, f.Time.Format(time.DateTime), float64(f.Bytes)/1e6)
+			table.Printf(t, "%s\t%s\t%.1f MB\n", f.Name, f.Time.Format(time.DateTime), float64(f.Bytes)/1e6)
 		}
 		return t.Flush()
 	})

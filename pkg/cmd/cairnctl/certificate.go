@@ -9,13 +9,13 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const certificateLong = `Look at this server's certificates, and replace the cluster's CAs.
@@ -44,7 +44,7 @@ func certificateListCommand(n node) *cobra.Command {
 }
 
 func printCertificates(w io.Writer, all []controlapi.Certificate) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprint(t, "NAME\tCA\tENDS\tIN\n")
 	for _, c := range all {
 		issuer := dash(c.Issuer != "", c.Issuer)
@@ -54,7 +54,7 @@ func printCertificates(w io.Writer, all []controlapi.Certificate) error {
 		case c.CA:
 			issuer += " (itself)"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", c.Name, issuer, c.Expires.UTC().Format(time.DateTime), span(c.Left))
+		table.Printf(t, "%s\t%s\t%s\t%s\n", c.Name, issuer, c.Expires.UTC().Format(time.DateTime), span(c.Left))
 	}
 	return t.Flush()
 }
@@ -195,8 +195,8 @@ func printRotation(w io.Writer, r *controlapi.Rotation, now time.Time) {
 		state = "continues"
 	}
 	rank := slices.Index([]string{"trust", "sign", "retire"}, r.Stage) + 1
-	fmt.Fprintf(w, "CAs\tare replaced: stage %d of 3 (%s) since %s, %s\n", rank, r.Stage, span(now.Sub(r.Since)), state)
+	table.Printf(w, "CAs\tare replaced: stage %d of 3 (%s) since %s, %s\n", rank, r.Stage, span(now.Sub(r.Since)), state)
 	for _, text := range r.Waiting {
-		fmt.Fprintf(w, "\t%s\n", text)
+		table.Printf(w, "\t%s\n", text)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/redact"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // soon is when a certificate gets a line of its own. It should have been renewed long before.
@@ -78,17 +78,17 @@ func clusterProblems(s controlapi.Cluster) []string {
 }
 
 func printCluster(w io.Writer, s controlapi.Cluster) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	if len(s.Store.Members) > 0 {
-		fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Store.Quorum), s.Store.VotersText())
-		fmt.Fprintf(t, "Leader\t%s\n", memberName(s.Store, s.Store.Leader))
-		fmt.Fprintf(t, "Snapshot\t%s\n", snapshotText(s.Store))
+		table.Printf(t, "Quorum\t%s, %s\n", yes(s.Store.Quorum), s.Store.VotersText())
+		table.Printf(t, "Leader\t%s\n", memberName(s.Store, s.Store.Leader))
+		table.Printf(t, "Snapshot\t%s\n", snapshotText(s.Store))
 	}
-	fmt.Fprintf(t, "Controllers\t%s\n", dash(s.Controllers != "", "on "+s.Controllers))
+	table.Printf(t, "Controllers\t%s\n", dash(s.Controllers != "", "on "+s.Controllers))
 	printRotation(t, s.Rotation, time.Now())
 	if len(s.Certificates) > 0 {
 		first := s.Certificates[0] // the first to expire
-		fmt.Fprintf(t, "Certificates\t%d, the first (%s of %s) ends in %s\n", len(s.Certificates), first.Name, first.Node, span(first.Left))
+		table.Printf(t, "Certificates\t%d, the first (%s of %s) ends in %s\n", len(s.Certificates), first.Name, first.Node, span(first.Left))
 	}
 	fmt.Fprint(t, "\nSERVER\tADDRESS\tREACHABLE\tKUBERNETES\n")
 	for _, v := range s.Servers {
@@ -96,13 +96,13 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 		if v.Problem != "" {
 			reachable += ": " + v.Problem
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", serverName(v), v.Address, reachable, dash(v.Version != "", v.Version))
+		table.Printf(t, "%s\t%s\t%s\t%s\n", serverName(v), v.Address, reachable, dash(v.Version != "", v.Version))
 	}
 	if len(s.Store.Members) > 0 {
 		fmt.Fprint(t, "\nMEMBER\tROLE\tLEADER\tONLINE\n")
 	}
 	for _, m := range s.Store.Members {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", m.Name, m.Role, dash(m.Leader, "yes"), yes(m.Online))
+		table.Printf(t, "%s\t%s\t%s\t%s\n", m.Name, m.Role, dash(m.Leader, "yes"), yes(m.Online))
 	}
 	printNodes(t, s.Nodes)
 	for i, c := range s.Certificates {
@@ -112,7 +112,7 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 		if i == 0 {
 			fmt.Fprint(t, "\nCERTIFICATE\tOF\tENDS IN\n")
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", c.Name, c.Node, span(c.Left))
+		table.Printf(t, "%s\t%s\t%s\n", c.Name, c.Node, span(c.Left))
 	}
 	printFindings(t, "WORKLOADS THAT FAIL", s.Workloads.Problems)
 	printFindings(t, "WARNINGS ABOUT WORKLOADS", s.Workloads.Warnings)
@@ -120,7 +120,7 @@ func printCluster(w io.Writer, s controlapi.Cluster) error {
 		if i == 0 {
 			fmt.Fprint(t, "\nPROBLEMS\n")
 		}
-		fmt.Fprintf(t, "%s\n", p)
+		table.Printf(t, "%s\n", p)
 	}
 	return t.Flush()
 }
@@ -135,7 +135,7 @@ func printNodes(w io.Writer, nodes []controlapi.Node) {
 			verdict = "unhealthy"
 			unhealthy = append(unhealthy, status.Finding{Object: k.Name, Text: k.Verdict.Problem})
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.Name, dash(len(k.Roles) > 0, strings.Join(k.Roles, ",")), yes(k.Ready), verdict,
+		table.Printf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.Name, dash(len(k.Roles) > 0, strings.Join(k.Roles, ",")), yes(k.Ready), verdict,
 			k.Kubelet, dash(k.Version != "", k.Version), dash(k.Architecture != "", k.Architecture), strings.Join(k.Addresses, ","), span(k.Age))
 	}
 	printFindings(w, "UNHEALTHY MACHINES", unhealthy)
@@ -150,7 +150,7 @@ func printFindings(w io.Writer, title string, all []status.Finding) {
 	}
 	fmt.Fprintf(w, "\n%s\n", title)
 	for _, f := range all[:min(len(all), maxFindings)] {
-		fmt.Fprintln(w, f)
+		table.Printf(w, "%s\n", f)
 	}
 	if more := len(all) - maxFindings; more > 0 {
 		fmt.Fprintf(w, "and %d more; `--output json` shows all\n", more)

@@ -10,13 +10,13 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strconv"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/generation"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
@@ -82,14 +82,14 @@ func generationsCommand(n node) *cobra.Command {
 }
 
 func printGenerations(w io.Writer, all []listed) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprintln(t, "GENERATION\tSINCE\tRELEASE\tSCHEMA\tCHANGES")
 	for _, g := range all {
 		state := g.Changes
 		if g.InUse {
 			state += "; in use"
 		}
-		fmt.Fprintf(t, "%d\t%s\t%s\t%d\t%s\n", g.Generation, g.Since.Format(time.DateTime), known(g.Release), g.Schema, state)
+		table.Printf(t, "%d\t%s\t%s\t%d\t%s\n", g.Generation, g.Since.Format(time.DateTime), known(g.Release), g.Schema, state)
 	}
 	return t.Flush()
 }

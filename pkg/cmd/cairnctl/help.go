@@ -7,9 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
+
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // manualDir holds the pages of the manual on a machine. A page about a command has the command's name.
@@ -74,9 +75,9 @@ func showHelp(top *cobra.Command, root string, args []string) error {
 		return err
 	}
 	fmt.Fprintf(out, "\nThe manual, by \"%s help TOPIC\":\n", top.Name())
-	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	t := table.New(out)
 	for _, p := range pages {
-		fmt.Fprintf(t, "  %s\t%s\n", p.name, p.title)
+		table.Printf(t, "  %s\t%s\n", p.name, p.title)
 	}
 	return t.Flush()
 }

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const kubeconfigLong = `Make a kubeconfig for a person or a program outside the cluster, and print it. Run this on any server.
@@ -83,7 +83,7 @@ func kubeconfigRevokeCommand(n node) *cobra.Command {
 }
 
 func printKubeconfigs(w io.Writer, all []controlapi.Kubeconfig) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprint(t, "ID\tUSER\tGROUPS\tISSUED\tSTATE\n")
 	for _, k := range all {
 		state := "valid for " + span(time.Until(k.Expires))
@@ -95,7 +95,7 @@ func printKubeconfigs(w io.Writer, all []controlapi.Kubeconfig) error {
 		case k.CAReplaced:
 			state = "its CA was replaced"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, dash(len(k.Groups) > 0, strings.Join(k.Groups, ",")), k.Issued.Local().Format(time.DateTime), state)
+		table.Printf(t, "%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, dash(len(k.Groups) > 0, strings.Join(k.Groups, ",")), k.Issued.Local().Format(time.DateTime), state)
 	}
 	return t.Flush()
 }

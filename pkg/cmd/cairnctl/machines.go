@@ -9,13 +9,13 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const machinesLong = `Decide which machines that start from the network may join. Run this on any server.
@@ -78,9 +78,8 @@ func approvedAs(m controlapi.Machine) string {
 }
 
 func printMachines(w io.Writer, all []controlapi.Machine) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprint(t, "NAME\tSTATE\tCODE\tNODE\tAS\tADDRESS\tSERIAL\tMODEL\tDISKS\n")
-	var notes string
 	for _, m := range all {
 		if m.Status.Token != "" { // they were those of its installer
 			m.Status.Address, m.Status.Disks = "", nil
@@ -92,14 +91,15 @@ func printMachines(w io.Writer, all []controlapi.Machine) error {
 		for _, column := range []string{
 			m.Name, m.State, codeOf(m), m.Node(), approvedAs(m), m.Status.Address, cmp.Or(m.Status.Serial, m.Spec.Serial), m.Status.Model,
 		} {
-			fmt.Fprint(t, cmp.Or(column, "-"), "\t")
+			table.Printf(t, "%s\t", cmp.Or(column, "-"))
 		}
-		fmt.Fprintln(t, cmp.Or(strings.Join(disks, ", "), "-"))
-		if m.Status.Message != "" {
-			notes += "\n" + m.Name + ": " + m.Status.Message + "\n"
+		table.Printf(t, "%s\n", cmp.Or(strings.Join(disks, ", "), "-"))
+	}
+	for _, m := range all {
+		if m.Status.Message != "" { // the errors of a config file have a line each
+			fmt.Fprintf(t, "\n%s: %s\n", m.Name, strings.ReplaceAll(m.Status.Message, "\n", "\n  "))
 		}
 	}
-	fmt.Fprint(t, notes)
 	return t.Flush()
 }
 

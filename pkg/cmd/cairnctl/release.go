@@ -10,11 +10,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 	"github.com/cairn-os/cairn/pkg/upgrade/serve"
 	"github.com/cairn-os/cairn/pkg/upgrade/verify"
@@ -128,14 +128,14 @@ func printReleases(out io.Writer, r *verify.Report, own bool) error {
 		}
 		fmt.Fprintf(out, "Channel %s of %s: %s%s\n", c.Name, c.Target, c.Version, floor)
 	}
-	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	t := table.New(out)
 	fmt.Fprintln(t, "METADATA\tVALID UNTIL\tRENEWED BY")
 	for _, m := range r.Metadata {
 		by := "cairnctl release renew"
 		if m.Role == "root" {
 			by = "cairnctl release keys rotate"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", m.Role, m.Expires.Format(time.RFC3339), by)
+		table.Printf(t, "%s\t%s\t%s\n", m.Role, m.Expires.Format(time.RFC3339), by)
 	}
 	if err := t.Flush(); err != nil {
 		return err

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/upgrade/signing"
 )
 
@@ -65,7 +65,7 @@ type renewal struct {
 }
 
 func printRenewal(out io.Writer, r renewal) error {
-	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	t := table.New(out)
 	fmt.Fprintln(t, "METADATA\tVALID UNTIL\tNOW")
 	for _, d := range r.Metadata {
 		now := "as before"
@@ -75,7 +75,7 @@ func printRenewal(out io.Writer, r renewal) error {
 		case len(d.Lacks) > 0:
 			now = "to be renewed"
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\n", d.Role, d.Expires.Format(time.RFC3339), now)
+		table.Printf(t, "%s\t%s\t%s\n", d.Role, d.Expires.Format(time.RFC3339), now)
 	}
 	return t.Flush()
 }

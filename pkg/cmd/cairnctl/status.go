@@ -10,12 +10,12 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"text/tabwriter"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -65,7 +65,7 @@ func printStatus(w io.Writer, st status.Status, verbose bool) error {
 	if st.Config != nil && st.Config.Problem != "" {
 		fmt.Fprintf(w, "\nWRONG CONFIGURATION\n%s\n", st.Config.Problem)
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprintln(t)
 	printFacts(t, st)
 	if verbose {
@@ -79,67 +79,67 @@ func printStatus(w io.Writer, st status.Status, verbose bool) error {
 
 // printFacts prints the rows of the plain status that the machine has a value for.
 func printFacts(t io.Writer, st status.Status) {
-	fmt.Fprintf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS.Rough())
+	table.Printf(t, "Host\t%s, up %s\n", st.Hostname, st.UptimeS.Rough())
 	if st.Role != "" {
-		fmt.Fprintf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
+		table.Printf(t, "Role\t%s%s\n", st.Role, after(" of the cluster at ", st.Server))
 	}
 	if st.Role != config.RoleWitness {
-		fmt.Fprintf(t, "Node\t%s\n", nodeText(st))
+		table.Printf(t, "Node\t%s\n", nodeText(st))
 	}
 	printUsage(t, st.Hardware)
-	fmt.Fprintf(t, "Encryption\t%s\n", st.Encryption)
+	table.Printf(t, "Encryption\t%s\n", st.Encryption)
 	if st.Store != nil {
-		fmt.Fprintf(t, "Store\t%s\n", st.Store.Text)
+		table.Printf(t, "Store\t%s\n", st.Store.Text)
 	}
 	if st.Backup != nil {
 		fmt.Fprintf(t, "Backup\t%s\n", strings.Join(st.Backup.Lines(), "\n\t"))
 	}
-	fmt.Fprintf(t, "Slot\t%s\n", slotText(st.Slot))
-	fmt.Fprintf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
+	table.Printf(t, "Slot\t%s\n", slotText(st.Slot))
+	table.Printf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))
 	if st.Config != nil {
-		fmt.Fprintf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
+		table.Printf(t, "Config\t%s\n", configText(*st.Config, st.UptimeS))
 	}
-	fmt.Fprintf(t, "Addresses\t%s\n", addressText(st.Addresses))
+	table.Printf(t, "Addresses\t%s\n", addressText(st.Addresses))
 	if len(st.Interfaces) > 0 {
-		fmt.Fprintf(t, "Network\t%s\n", st.Interfaces)
+		table.Printf(t, "Network\t%s\n", st.Interfaces)
 	}
 	if st.Clock != nil {
-		fmt.Fprintf(t, "Clock\t%s\n", clockText(*st.Clock))
+		table.Printf(t, "Clock\t%s\n", clockText(*st.Clock))
 	}
 }
 
 func printUsage(t io.Writer, h status.Hardware) {
 	if h.DiskBytes > 0 {
-		fmt.Fprintf(t, "Disk\t%s\n", freeText(h.DiskFreeBytes, h.DiskBytes))
+		table.Printf(t, "Disk\t%s\n", freeText(h.DiskFreeBytes, h.DiskBytes))
 	}
 	if h.MemoryBytes > 0 {
-		fmt.Fprintf(t, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
+		table.Printf(t, "Memory\t%s\n", freeText(h.MemoryFreeBytes, h.MemoryBytes))
 	}
 	switch {
 	case h.Load.Overloaded():
-		fmt.Fprintf(t, "Load\t%s: overloaded, processes wait for a CPU or the disk\n", h.Load)
+		table.Printf(t, "Load\t%s: overloaded, processes wait for a CPU or the disk\n", h.Load)
 	case h.Load.CPUs > 0:
-		fmt.Fprintf(t, "Load\t%s\n", h.Load)
+		table.Printf(t, "Load\t%s\n", h.Load)
 	}
 }
 
 // printDetails prints the further rows of the verbose status.
 func printDetails(t io.Writer, st status.Status) {
 	if st.Health != nil {
-		fmt.Fprintf(t, "Health\t%s\n", healthText(st))
+		table.Printf(t, "Health\t%s\n", healthText(st))
 	}
 	if st.Board != nil {
-		fmt.Fprintf(t, "Board\t%s\n", st.Board.Model)
+		table.Printf(t, "Board\t%s\n", st.Board.Model)
 	}
 	if st.Hardware.Serial != "" {
-		fmt.Fprintf(t, "Serial\t%s\n", st.Hardware.Serial)
+		table.Printf(t, "Serial\t%s\n", st.Hardware.Serial)
 	}
 	if st.Hardware.TemperatureC != nil {
-		fmt.Fprintf(t, "Temperature\t%.0f °C\n", *st.Hardware.TemperatureC)
+		table.Printf(t, "Temperature\t%.0f °C\n", *st.Hardware.TemperatureC)
 	}
 	if len(st.WrittenBytes) > 0 {
-		fmt.Fprintf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
+		table.Printf(t, "Written\t%s\n", writtenText(st.WrittenBytes, st.UptimeS))
 	}
 	if st.Wear != nil {
 		fmt.Fprintf(t, "Wear\t%s\n", strings.Join(st.Wear.Lines(), "\n\t"))
@@ -149,29 +149,29 @@ func printDetails(t io.Writer, st status.Status) {
 		if *st.SecureBoot {
 			state = "on"
 		}
-		fmt.Fprintf(t, "Secure Boot\t%s\n", state)
+		table.Printf(t, "Secure Boot\t%s\n", state)
 	}
 }
 
 func printProcesses(t io.Writer, all []status.Process) {
-	fmt.Fprintf(t, "\nPROCESS\tSTATE\tPID\tREADY AT\tRESTARTS\tMEMORY\tLAST EXIT\n")
+	table.Printf(t, "\nPROCESS\tSTATE\tPID\tREADY AT\tRESTARTS\tMEMORY\tLAST EXIT\n")
 	for _, p := range all {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", p.Name, p.State, dash(p.PID != 0, fmt.Sprint(p.PID)),
+		table.Printf(t, "%s\t%s\t%s\t%s\t%d\t%s\t%s\n", p.Name, p.State, dash(p.PID != 0, fmt.Sprint(p.PID)),
 			dash(p.ReadyS != 0, p.ReadyS.String()), p.Restarts, dash(p.RSSBytes != 0, mebibytes(p.RSSBytes)), dash(p.LastExit != "", p.LastExit))
 	}
 }
 
 // printBoot prints the phases of the boot, and its timeline.
 func printBoot(t io.Writer, st status.Status) {
-	fmt.Fprintf(t, "\nPHASE\tAT\tTOOK\tRESULT\n")
+	table.Printf(t, "\nPHASE\tAT\tTOOK\tRESULT\n")
 	for _, p := range st.Phases {
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\n", p.Name, p.StartS, p.DurationS, phaseResult(p))
+		table.Printf(t, "%s\t%s\t%s\t%s\n", p.Name, p.StartS, p.DurationS, phaseResult(p))
 	}
 	if len(st.Timeline) > 0 {
 		fmt.Fprint(t, "\nSINCE POWER-ON\n")
 	}
 	for _, m := range st.Timeline {
-		fmt.Fprintf(t, "%s\t%s\n", m.AtS, m.Name)
+		table.Printf(t, "%s\t%s\n", m.AtS, m.Name)
 	}
 }
 

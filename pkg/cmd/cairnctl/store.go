@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -76,22 +76,22 @@ func storeMembersCommand(n node) *cobra.Command {
 
 // printStore prints facts, then the members.
 func printStore(w io.Writer, s storeapi.Status) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "Member\t%s (%s): %s\n", s.Name, s.ID, s.Phase)
+	t := table.New(w)
+	table.Printf(t, "Member\t%s (%s): %s\n", s.Name, s.ID, s.Phase)
 	if s.Message != "" {
-		fmt.Fprintf(t, "Message\t%s\n", s.Message)
+		table.Printf(t, "Message\t%s\n", s.Message)
 	}
-	fmt.Fprintf(t, "Leader\t%s, term %d\n", memberName(s, s.Leader), s.Term)
-	fmt.Fprintf(t, "Quorum\t%s, %s\n", yes(s.Quorum), s.VotersText())
-	fmt.Fprintf(t, "Revision\t%s\n", dash(s.Revision != 0, fmt.Sprint(s.Revision)))
-	fmt.Fprintf(t, "Size\t%s\n", dash(s.Size != 0, mebibytes(s.Size)))
+	table.Printf(t, "Leader\t%s, term %d\n", memberName(s, s.Leader), s.Term)
+	table.Printf(t, "Quorum\t%s, %s\n", yes(s.Quorum), s.VotersText())
+	table.Printf(t, "Revision\t%s\n", dash(s.Revision != 0, fmt.Sprint(s.Revision)))
+	table.Printf(t, "Size\t%s\n", dash(s.Size != 0, mebibytes(s.Size)))
 	if u := s.Usage; u != nil {
-		fmt.Fprintf(t, "Quota\t%s of %s in use; set by %s\n", mebibytes(u.Used), mebibytes(u.Quota), u.QuotaOf)
+		table.Printf(t, "Quota\t%s of %s in use; set by %s\n", mebibytes(u.Used), mebibytes(u.Quota), u.QuotaOf)
 	}
-	fmt.Fprintf(t, "Disk here\t%s for a durable write; heartbeat %s, election %s\n", round(s.Disk.Sync), round(s.Disk.Heartbeat), round(s.Disk.Election))
-	fmt.Fprintf(t, "Snapshot\t%s\n", snapshotText(s))
+	table.Printf(t, "Disk here\t%s for a durable write; heartbeat %s, election %s\n", round(s.Disk.Sync), round(s.Disk.Heartbeat), round(s.Disk.Election))
+	table.Printf(t, "Snapshot\t%s\n", snapshotText(s))
 	if s.SnapshotError != "" {
-		fmt.Fprintf(t, "\tthe last attempt failed: %s\n", s.SnapshotError)
+		table.Printf(t, "\tthe last attempt failed: %s\n", s.SnapshotError)
 	}
 	if err := t.Flush(); err != nil || len(s.Members) == 0 {
 		return err
@@ -104,7 +104,7 @@ func printMembers(w io.Writer, s storeapi.Status) error {
 	if len(s.Members) == 0 {
 		return fmt.Errorf("the members are not known here%s", after(": ", s.Message))
 	}
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprint(t, "MEMBER\tROLE\tLEADER\tONLINE\tZONE\tADDRESSES\tID\n")
 	for _, m := range s.Members {
 		role := m.Role
@@ -118,7 +118,7 @@ func printMembers(w io.Writer, s storeapi.Status) error {
 				online += ", seen " + m.LastSeen.UTC().Format(time.RFC3339)
 			}
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.Name, role, dash(m.Leader, "yes"), online,
+		table.Printf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", m.Name, role, dash(m.Leader, "yes"), online,
 			dash(m.Zone != "", m.Zone), dash(len(m.Addresses) > 0, strings.Join(m.Addresses, ",")), m.ID)
 	}
 	return t.Flush()

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -100,10 +100,10 @@ func storeSnapshotsCommand(n node) *cobra.Command {
 		})
 		return all, err
 	}, func(w io.Writer, all []snapshot) error {
-		t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+		t := table.New(w)
 		fmt.Fprint(t, "SNAPSHOT\tMEMBER\tTAKEN\tREVISION\tSIZE\n")
 		for _, s := range all {
-			fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\n", s.Name, s.on, s.Time.UTC().Format(time.RFC3339), s.Revision, mebibytes(s.Size))
+			table.Printf(t, "%s\t%s\t%s\t%d\t%s\n", s.Name, s.on, s.Time.UTC().Format(time.RFC3339), s.Revision, mebibytes(s.Size))
 		}
 		return t.Flush()
 	})

@@ -6,12 +6,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const tokenLong = `Manage the tokens by which machines join the cluster. Run this on any server.
@@ -38,7 +38,7 @@ func tokenListCommand(n node) *cobra.Command {
 }
 
 func printTokens(w io.Writer, all []controlapi.Token) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprint(t, "ID\tROLE\tNODE\tEXPIRES\tONCE\tDESCRIPTION\n")
 	for _, k := range all {
 		expires := "never"
@@ -51,7 +51,7 @@ func printTokens(w io.Writer, all []controlapi.Token) error {
 		default:
 			expires = "in " + span(left)
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.Role, dash(k.Node != "", k.Node), expires, dash(k.Once, "yes"), dash(k.Description != "", k.Description))
+		table.Printf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.Role, dash(k.Node != "", k.Node), expires, dash(k.Once, "yes"), dash(k.Description != "", k.Description))
 	}
 	return t.Flush()
 }

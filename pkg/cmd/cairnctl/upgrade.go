@@ -9,12 +9,12 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/upgrade"
 	"github.com/cairn-os/cairn/pkg/upgrade/history"
@@ -113,34 +113,34 @@ func (n node) upgradeStatus(ctx context.Context) (upgrade.Status, error) {
 }
 
 func printUpgradeStatus(w io.Writer, st upgrade.Status) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(t, "Running\t%s, Kubernetes %s, slot %s (%s)\n", st.Running.Version, st.Running.Kubernetes, st.Slot, st.Standing())
+	t := table.New(w)
+	table.Printf(t, "Running\t%s, Kubernetes %s, slot %s (%s)\n", st.Running.Version, st.Running.Kubernetes, st.Slot, st.Standing())
 	if st.Trial != "" && st.Trial != st.Slot {
-		fmt.Fprintf(t, "Next start\tslot %s, on trial\n", st.Trial)
+		table.Printf(t, "Next start\tslot %s, on trial\n", st.Trial)
 	}
 	if st.Doing != "" {
-		fmt.Fprintf(t, "Now\t%s\n", st.Doing)
+		table.Printf(t, "Now\t%s\n", st.Doing)
 	}
 	if st.Progress != nil {
-		fmt.Fprintf(t, "Progress\t%s\n", st.Progress)
+		table.Printf(t, "Progress\t%s\n", st.Progress)
 	}
 	if st.Judging != nil {
-		fmt.Fprintf(t, "Trial\t%s, %v left\n", st.Judging.Text, st.Judging.Left.Round(1e9))
+		table.Printf(t, "Trial\t%s, %v left\n", st.Judging.Text, st.Judging.Left.Round(1e9))
 	}
 	if st.Order != nil {
-		fmt.Fprintf(t, "Roll-out\t%s wants version %s (%s)\n", st.Order.Upgrade, st.Order.Version, st.Order.Step)
+		table.Printf(t, "Roll-out\t%s wants version %s (%s)\n", st.Order.Upgrade, st.Order.Version, st.Order.Step)
 	}
 	if st.Requested != nil {
-		fmt.Fprintf(t, "Requested\t%s\n", st.Requested)
+		table.Printf(t, "Requested\t%s\n", st.Requested)
 	}
 	if st.Open != nil {
-		fmt.Fprintf(t, "Upgrade\t%s\n", st.Open)
+		table.Printf(t, "Upgrade\t%s\n", st.Open)
 	}
 	for _, q := range st.Held {
-		fmt.Fprintf(t, "Quarantine\t%s: %s\n", q.Version, q.Reason)
+		table.Printf(t, "Quarantine\t%s: %s\n", q.Version, q.Reason)
 	}
 	if st.Problem != "" {
-		fmt.Fprintf(t, "Problem\t%s\n", st.Problem)
+		table.Printf(t, "Problem\t%s\n", st.Problem)
 	}
 	if err := t.Flush(); err != nil || st.Last == nil {
 		return err

@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -18,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 const volumesLong = `List the volumes of the class local-path on this machine, with the space that each uses and the space that is left.
@@ -206,7 +206,7 @@ func printVolumeStatus(w io.Writer, v *status.Volumes) {
 		fmt.Fprint(w, "\nPROBLEMS OF VOLUMES\n")
 	}
 	for _, p := range v.Problems {
-		fmt.Fprintf(w, "%s. %s\n", p.Text, p.Advice)
+		table.Printf(w, "%s. %s\n", p.Text, p.Advice)
 	}
 	if len(v.Warnings) > 0 {
 		fmt.Fprintf(w, "\nWARNINGS OF VOLUMES\n%s\n", strings.Join(v.Warnings, "\n"))
@@ -236,18 +236,18 @@ func (n node) reportVolumes(ctx context.Context, args []string) (r volumeReport,
 }
 
 func printVolumes(w io.Writer, r volumeReport) error {
-	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	t := table.New(w)
 	fmt.Fprintln(t, "NAMESPACE\tCLAIM\tUSED\tID\tSTATE")
 	for _, v := range r.Volumes {
 		state := string(v.State)
 		if v.State == volumes.Deleted {
 			state += fmt.Sprintf(" %s, %s left", v.Deleted.Format("2006-01-02 15:04"), status.Seconds(v.HoursLeft*3600).Rough())
 		}
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.ID, state)
+		table.Printf(t, "%s\t%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.ID, state)
 	}
 	fmt.Fprintln(t)
 	for _, d := range append([]volumes.Disk{r.Disk}, r.OtherDisks...) {
-		fmt.Fprintf(t, "%.1f of %.1f GiB are free in %s.\n", float64(d.FreeBytes)/(1<<30), float64(d.SizeBytes)/(1<<30), d.Dir)
+		table.Printf(t, "%.1f of %.1f GiB are free in %s.\n", float64(d.FreeBytes)/(1<<30), float64(d.SizeBytes)/(1<<30), d.Dir)
 	}
 	printVolumeStatus(t, r.Status)
 	return t.Flush()

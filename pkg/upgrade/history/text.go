@@ -3,8 +3,9 @@ package history
 import (
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // Bytes is n in the unit that a person would choose.
@@ -63,8 +64,8 @@ func (a Attempt) String() string {
 // Describe is all that is known of the attempt, in lines.
 func (a Attempt) Describe() string {
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 8, 2, ' ', 0)
-	line := func(name, format string, args ...any) { fmt.Fprintf(w, name+"\t"+format+"\n", args...) }
+	w := table.New(&b)
+	line := func(name, format string, args ...any) { table.Printf(w, name+"\t"+format+"\n", args...) }
 	line("attempt", "%s", a.ID)
 	line("from", "%s (Kubernetes %s, Linux %s)", a.From.Version, a.From.Kubernetes, a.From.Kernel)
 	line("to", "%s (Kubernetes %s, Linux %s), slot %s", a.To.Version, a.To.Kubernetes, a.To.Kernel, a.Slot)
@@ -127,10 +128,10 @@ func Table(attempts []Attempt) string {
 		return "This machine has not been upgraded yet.\n"
 	}
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 8, 2, ' ', 0)
+	w := table.New(&b)
 	fmt.Fprintln(w, "ATTEMPT\tSTARTED\tFROM\tTO\tSLOT\tOUTCOME")
 	for _, a := range attempts {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.ID, when(a.Started), a.From.Version, a.To.Version, a.Slot, a.Outcome())
+		table.Printf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", a.ID, when(a.Started), a.From.Version, a.To.Version, a.Slot, a.Outcome())
 	}
 	_ = w.Flush() // writes to memory
 	return b.String()
@@ -142,14 +143,14 @@ func QuarantineTable(list []Quarantine) string {
 		return "No version is in quarantine.\n"
 	}
 	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 8, 2, ' ', 0)
+	w := table.New(&b)
 	fmt.Fprintln(w, "VERSION\tSINCE\tATTEMPT\tREASON")
 	for _, q := range list {
 		reason := q.Reason.String()
 		if q.Text != "" {
 			reason += ": " + q.Text
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", q.Version, when(q.Time), q.Attempt, reason)
+		table.Printf(w, "%s\t%s\t%s\t%s\n", q.Version, when(q.Time), q.Attempt, reason)
 	}
 	_ = w.Flush() // writes to memory
 	return b.String()
