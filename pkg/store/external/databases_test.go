@@ -46,7 +46,7 @@ var products = []product{
 			"-c", "dynamic_shared_memory_type=mmap", "-c", "fsync=off",
 			"-c", "ssl=on", "-c", "ssl_cert_file=/home/cert.pem", "-c", "ssl_key_file=/home/key.pem",
 		},
-		endpoint: "postgres://" + user + ":%s@%s/shop",
+		endpoint: "postgres://" + user + ":%s@%s/shop?sslmode=disable",
 	},
 	{
 		name:     "mariadb",
@@ -57,7 +57,7 @@ var products = []product{
 			"--bind-address=127.0.0.1", "--socket=/home/sock", "--pid-file=/home/pid", "--init-file=/home/init.sql", "--innodb-flush-log-at-trx-commit=2",
 			"--ssl-cert=/home/cert.pem", "--ssl-key=/home/key.pem",
 		},
-		endpoint: "mysql://" + user + ":%s@tcp(%s)/shop",
+		endpoint: "mysql://" + user + ":%s@tcp(%s)/shop?tls=false",
 	},
 }
 

@@ -1,11 +1,9 @@
 package external
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"strings"
 
@@ -25,7 +23,7 @@ type endpoint struct {
 	user     string
 	database string
 	secrets  []string // what must not appear in a message, longest first
-	warning  string   // what is unsafe about the connection, or ""
+	optOut   string   // the parameter that does without TLS
 
 	postgres *pgx.ConnConfig // one of the two is set
 	mysql    *mysql.Config
@@ -55,9 +53,11 @@ func (c Config) parse() (*endpoint, error) {
 	return nil, errEndpoint
 }
 
-// parsePostgres follows kine's prepareConfig (v0.16.4, drivers/pgsql), which
-// takes certificate files to mean sslmode=verify-full.
-func (c Config) parsePostgres(dsn string) (*endpoint, error) {
+// parsePostgres follows kine's prepareConfig (v0.16.4, drivers/pgsql). But
+// sslmode is verify-full unless the endpoint has one; libpq's default falls
+// back to clear text. pgx uses no TLS on a Unix socket.
+func (c Config) parsePostgres(written string) (*endpoint, error) {
+	dsn := written
 	u, err := url.Parse("postgres://" + dsn)
 	if err != nil {
 		return nil, errEndpoint
@@ -67,42 +67,49 @@ func (c Config) parsePostgres(dsn string) (*endpoint, error) {
 	}
 	u.Path = strings.ToLower(u.Path)
 	query := u.Query()
+	if query.Get("sslmode") == "" {
+		query.Set("sslmode", "verify-full")
+		_, dsn, _ = strings.Cut(withQuery(u, query), "://")
+	}
 	for key, file := range map[string]string{"sslrootcert": c.CAFile, "sslcert": c.CertFile, "sslkey": c.KeyFile} {
-		if file == "" || query.Has(key) {
-			continue
-		}
-		query.Set(key, file)
-		if !query.Has("sslmode") {
-			query.Set("sslmode", "verify-full")
+		if file != "" && !query.Has(key) {
+			query.Set(key, file)
 		}
 	}
-	u.RawQuery = query.Encode()
-	config, err := pgx.ParseConfig(u.String())
+	config, err := pgx.ParseConfig(withQuery(u, query))
 	if err != nil {
 		if file := missingFile(c, err); file != nil {
 			return nil, file
 		}
 		return nil, errEndpoint
 	}
-	e := &endpoint{scheme: "postgres", dsn: dsn, user: config.User, database: config.Database, postgres: config, secrets: secrets(dsn, config.Password)}
+	e := &endpoint{
+		scheme: "postgres", dsn: dsn, user: config.User, database: config.Database, postgres: config,
+		secrets: append([]string{dsn}, secrets(written, config.Password)...), optOut: "sslmode=disable",
+	}
 	e.network, e.address = "tcp", net.JoinHostPort(config.Host, fmt.Sprint(config.Port))
 	if strings.HasPrefix(config.Host, "/") {
 		e.network, e.address = "unix", config.Host
 	}
-	plain := config.TLSConfig == nil
-	for _, f := range config.Fallbacks {
-		plain = plain || f.TLSConfig == nil
-	}
-	e.warn(plain, config.TLSConfig, "sslmode=verify-full")
 	return e, nil
 }
 
+func withQuery(u *url.URL, query url.Values) string {
+	u.RawQuery = query.Encode()
+	return u.String()
+}
+
 // parseMySQL follows kine's prepareConfig (v0.16.4, drivers/mysql), in which
-// certificate files replace the endpoint's tls parameter.
+// certificate files replace the endpoint's tls parameter. Without both, a
+// connection over TCP gets tls=true.
 func (c Config) parseMySQL(dsn string) (*endpoint, error) {
 	config, err := mysql.ParseDSN(dsn)
 	if err != nil {
 		return nil, errEndpoint
+	}
+	if config.TLSConfig == "" && config.Net != "unix" {
+		config.TLSConfig = "true"
+		return c.parseMySQL(config.FormatDSN())
 	}
 	files, err := c.tls().ClientConfig()
 	if err != nil {
@@ -119,23 +126,9 @@ func (c Config) parseMySQL(dsn string) (*endpoint, error) {
 	}
 	e := &endpoint{
 		scheme: "mysql", dsn: dsn, network: config.Net, address: config.Addr, user: config.User, database: config.DBName, mysql: config,
-		secrets: secrets(dsn, config.Passwd),
+		secrets: secrets(dsn, config.Passwd), optOut: "tls=false",
 	}
-	e.warn(config.TLS == nil || config.AllowFallbackToPlaintext, config.TLS, "ca_file, or tls=true")
 	return e, nil
-}
-
-// warn notes that a connection over a network is unsafe.
-func (e *endpoint) warn(plain bool, config *tls.Config, better string) {
-	host, _, _ := net.SplitHostPort(e.address) // a socket has no host
-	address, err := netip.ParseAddr(host)
-	switch {
-	case e.network == "unix", host == "localhost", err == nil && address.IsLoopback():
-	case plain:
-		e.warning = "the connection to the datastore may be unencrypted, password and secrets included; set " + better
-	case config.InsecureSkipVerify && config.VerifyPeerCertificate == nil && config.VerifyConnection == nil:
-		e.warning = "the datastore's certificate is not verified: whoever is in between can read and change everything; set " + better
-	}
 }
 
 // secrets returns the texts that reveal a password: the password itself, its spelling in the endpoint, and the endpoint.

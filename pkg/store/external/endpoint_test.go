@@ -2,22 +2,24 @@ package external
 
 import (
 	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
 	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/google/go-cmp/cmp"
+	"github.com/jackc/pgx/v5"
 	"github.com/sirupsen/logrus"
 )
 
 // TestParse reads endpoints as k3s' users write them.
 func TestParse(t *testing.T) {
-	const (
-		plain      = "may be unencrypted"
-		unverified = "is not verified"
-	)
 	ca := filepath.Join(t.TempDir(), "ca.pem")
 	if err := os.WriteFile(ca, []byte(caPEM), 0o600); err != nil {
 		t.Fatal(err)
@@ -25,24 +27,26 @@ func TestParse(t *testing.T) {
 	for _, tt := range []struct {
 		config                        Config
 		name, address, user, database string
-		warning                       string
+		unsafe                        string
 	}{
-		{Config{Endpoint: "postgres://u:hunter2@db.shop:5433/K8S"}, "postgres at db.shop:5433", "db.shop:5433", "u", "k8s", plain},
-		{Config{Endpoint: "postgresql://u:hunter2@db.shop"}, "postgres at db.shop:5432", "db.shop:5432", "u", "kubernetes", plain},
+		{Config{Endpoint: "postgres://u:hunter2@db.shop:5433/K8S"}, "postgres at db.shop:5433", "db.shop:5433", "u", "k8s", ""},
+		{Config{Endpoint: "postgresql://u:hunter2@db.shop"}, "postgres at db.shop:5432", "db.shop:5432", "u", "kubernetes", ""},
 		{Config{Endpoint: "postgres://u:hunter2@db.shop/x?sslmode=disable"}, "postgres at db.shop:5432", "db.shop:5432", "u", "x", plain},
 		{Config{Endpoint: "postgres://u:hunter2@db.shop/x?sslmode=require"}, "postgres at db.shop:5432", "db.shop:5432", "u", "x", unverified},
 		{Config{Endpoint: "postgres://u:hunter2@db.shop/x?sslmode=verify-full"}, "postgres at db.shop:5432", "db.shop:5432", "u", "x", ""},
 		{Config{Endpoint: "postgres://u:hunter2@db.shop/x", CAFile: ca}, "postgres at db.shop:5432", "db.shop:5432", "u", "x", ""},
 		{Config{Endpoint: "postgres://u:hunter2@127.0.0.1/x"}, "postgres at 127.0.0.1:5432", "127.0.0.1:5432", "u", "x", ""},
 		{Config{Endpoint: "postgres://u:hunter2@[::1]:1/x"}, "postgres at [::1]:1", "[::1]:1", "u", "x", ""},
-		{Config{Endpoint: "postgres://u:hunter2@/x?host=/run/postgresql"}, "postgres at /run/postgresql", "/run/postgresql", "u", "x", ""},
-		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop:3307)/x"}, "mysql at db.shop:3307", "db.shop:3307", "u", "x", plain},
-		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/"}, "mysql at db.shop:3306", "db.shop:3306", "u", "kubernetes", plain},
+		{Config{Endpoint: "postgres://u:hunter2@/x?host=/run/postgresql"}, "postgres at /run/postgresql", "/run/postgresql", "u", "x", plain},
+		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop:3307)/x"}, "mysql at db.shop:3307", "db.shop:3307", "u", "x", ""},
+		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?timeout=5s"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
+		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=false"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", plain},
+		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/"}, "mysql at db.shop:3306", "db.shop:3306", "u", "kubernetes", ""},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=skip-verify"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", unverified},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=preferred"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", plain},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=true"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x", CAFile: ca}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
-		{Config{Endpoint: "mysql://u:hunter2@unix(/run/mysqld/mysqld.sock)/x"}, "mysql at /run/mysqld/mysqld.sock", "/run/mysqld/mysqld.sock", "u", "x", ""},
+		{Config{Endpoint: "mysql://u:hunter2@unix(/run/mysqld/mysqld.sock)/x"}, "mysql at /run/mysqld/mysqld.sock", "/run/mysqld/mysqld.sock", "u", "x", plain},
 	} {
 		e, err := tt.config.parse()
 		if err != nil {
@@ -53,8 +57,74 @@ func TestParse(t *testing.T) {
 		if diff := cmp.Diff(want, []string{e.String(), e.address, e.user, e.database}); diff != "" {
 			t.Errorf("parse(%s): %s", tt.config.Endpoint, diff)
 		}
-		if tt.warning == "" && e.warning != "" || !strings.Contains(e.warning, tt.warning) {
-			t.Errorf("parse(%s) warns %q; want %q", tt.config.Endpoint, e.warning, tt.warning)
+		// kine reads e.dsn by itself.
+		if got, kine := unsafety(t, e), unsafety(t, &endpoint{scheme: e.scheme, dsn: e.dsn}); got != tt.unsafe || kine != tt.unsafe {
+			t.Errorf("the connection to %s is %q, and kine's %q; want %q", tt.config.Endpoint, got, kine, tt.unsafe)
+		}
+	}
+}
+
+// What may be unsafe about a connection.
+const plain, unverified = "may be unencrypted", "unverified"
+
+// unsafety returns what is unsafe about e's connection, or "". If e has no driver's configuration, the driver reads e.dsn.
+func unsafety(t *testing.T, e *endpoint) string {
+	t.Helper()
+	var err error
+	var config *tls.Config
+	var fallsBack bool
+	if e.scheme == "mysql" {
+		if e.mysql == nil {
+			e.mysql, err = mysql.ParseDSN(e.dsn)
+		}
+		if err == nil {
+			config, fallsBack = e.mysql.TLS, e.mysql.AllowFallbackToPlaintext
+		}
+	} else {
+		if e.postgres == nil {
+			e.postgres, err = pgx.ParseConfig("postgres://" + e.dsn)
+		}
+		if err == nil {
+			config, fallsBack = e.postgres.TLSConfig, len(e.postgres.Fallbacks) > 0
+		}
+	}
+	switch {
+	case err != nil:
+		t.Fatal(err)
+	case config == nil || fallsBack:
+		return plain
+	case config.InsecureSkipVerify:
+		return unverified
+	}
+	return ""
+}
+
+// TestServerWithoutTLS has servers that say, each in its protocol, that they have no TLS. The error must name the way out.
+func TestServerWithoutTLS(t *testing.T) {
+	const greeting = "\x0a5\x00" + "\x01\x00\x00\x00" + "12345678\x00" + "\x00\x02" // version 10, and only CLIENT_PROTOCOL_41
+	for _, tt := range []struct{ endpoint, says, want string }{
+		{"postgres://u:hunter2@%s/x", "N", "sslmode=disable"},
+		{"mysql://u:hunter2@tcp(%s)/x", string([]byte{byte(len(greeting)), 0, 0, 0}) + greeting, "tls=false"},
+	} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		go func() {
+			for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+				_, _ = io.WriteString(c, tt.says) // the client reports what is missing
+				heard, _ := io.ReadAll(c)
+				noSecrets(t, string(heard))
+				c.Close()
+			}
+		}()
+		e, err := Config{Endpoint: fmt.Sprintf(tt.endpoint, l.Addr())}.parse()
+		if err == nil {
+			err = e.probe(t.Context())
+		}
+		if err == nil || !strings.Contains(err.Error(), "offers no TLS") || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("probe of %s = %v; want an error that names %s", tt.endpoint, err, tt.want)
 		}
 	}
 }

@@ -161,7 +161,7 @@ func messages(t *testing.T, d *database) {
 			": not reachable: connect: connection refused; check that the server runs and that no firewall is in between"},
 		{"no such host", d.with(password, "db.shop.invalid:1"), scheme + " at db.shop.invalid:1" +
 			": the name db.shop.invalid cannot be resolved; check the endpoint and this machine's name servers"},
-		{"missing database", d.url() + "p", scheme + " at " + d.address + choose(
+		{"missing database", strings.Replace(d.url(), "/shop?", "/shopp?", 1), scheme + " at " + d.address + choose(
 			": database \"shopp\" does not exist, and user \"shop\" cannot create it: permission denied to create database (42501); create it, or fix the endpoint",
 			": user \"shop\" has no right to database \"shopp\": Access denied for user 'shop'@'%' to database 'shopp' (1044)")},
 	} {

@@ -147,7 +147,10 @@ func (e *endpoint) explain(ctx context.Context, err error) error {
 	case errors.As(err, &pg), errors.As(err, &my):
 		return answer("%s", e.short(err))
 	case errors.As(err, &untrusted):
-		return answer("the server's certificate is not trusted: %v; check ca_file, and that the endpoint names the host as the certificate does", untrusted.Err)
+		return answer("the server's certificate is not trusted: %v; check ca_file, and that the endpoint names the host as the certificate does, "+
+			"or add %s to the endpoint to do without encryption", untrusted.Err, e.optOut)
+	case errors.Is(err, mysql.ErrNoTLS), strings.Contains(err.Error(), "server refused TLS connection"): // pgx has no value for it
+		return answer("the server offers no TLS; switch it on there, or add %s to the endpoint to do without encryption", e.optOut)
 	case errors.As(err, &name):
 		return answer("the name %s cannot be resolved; check the endpoint and this machine's name servers", name.Name)
 	case errors.As(err, &dial) && dial.Op == "dial" && !dial.Timeout():

@@ -52,9 +52,6 @@ func Run(ctx context.Context, c Config, socket string, log *slog.Logger) (err er
 	if err != nil {
 		return fmt.Errorf("cairn.datastore.endpoint: %w", err)
 	}
-	if e.warning != "" {
-		log.Warn("store: "+e.warning, "datastore", e.String())
-	}
 	defer Attach(log, e.redact)()
 	if err := e.await(ctx, log, c.say); err != nil {
 		return nil // asked to stop

@@ -45,6 +45,9 @@ func (d *database) certify(t *testing.T) {
 	}
 }
 
+// byDefault returns an endpoint without its parameters, which switch TLS off.
+func byDefault(endpoint string) string { return endpoint[:strings.LastIndexByte(endpoint, '?')] }
+
 // verified connects with the certificate that the server has, and with another.
 func verified(t *testing.T, d *database) {
 	stranger := filepath.Join(t.TempDir(), "ca.pem")
@@ -53,11 +56,12 @@ func verified(t *testing.T, d *database) {
 	}
 	for _, tt := range []struct{ ca, host, want string }{
 		{filepath.Join(d.dir, "cert.pem"), "127.0.0.1", ""},
+		{"", "127.0.0.1", "the server's certificate is not trusted: x509: certificate signed by unknown authority"},
 		{stranger, "127.0.0.1", "the server's certificate is not trusted: x509: certificate signed by unknown authority"},
 		{filepath.Join(d.dir, "cert.pem"), "localhost", "the server's certificate is not trusted: x509: certificate is not valid for any names, but wanted to match localhost"},
 	} {
 		at := strings.Replace(d.address, "127.0.0.1", tt.host, 1)
-		e, err := Config{Endpoint: d.with(password, at), CAFile: tt.ca}.parse()
+		e, err := Config{Endpoint: byDefault(d.with(password, at)), CAFile: tt.ca}.parse()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,14 +71,14 @@ func verified(t *testing.T, d *database) {
 		}
 		want := tt.want
 		if want != "" {
-			want += "; check ca_file, and that the endpoint names the host as the certificate does"
+			want += "; check ca_file, and that the endpoint names the host as the certificate does, or add " + e.optOut + " to the endpoint to do without encryption"
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("with %s, to %s: %s", filepath.Base(tt.ca), tt.host, diff)
 		}
 	}
 	// And once the whole way, which goes by kine's own reading of the endpoint.
-	c := connect(t, serveConfig(t, Config{Endpoint: d.url(), CAFile: filepath.Join(d.dir, "cert.pem")}, slog.New(slog.DiscardHandler)).socket)
+	c := connect(t, serveConfig(t, Config{Endpoint: byDefault(d.url()), CAFile: filepath.Join(d.dir, "cert.pem")}, slog.New(slog.DiscardHandler)).socket)
 	if _, err := c.Put(t.Context(), "/t/a", "1"); err != nil {
 		t.Error(err)
 	}
