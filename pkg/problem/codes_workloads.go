@@ -8,6 +8,9 @@ var (
 		"See `cairnctl help troubleshooting`.")
 	PodNetworkCut = define("PodNetworkCut", Error, Cluster, "A node answers at its own address, but not in the pod network.",
 		"Open the pod network's port between the machines.")
+	WireGuardDown = define("WireGuardDown", Error, Cluster,
+		"A node cannot set up WireGuard, so its pods reach no other node. While it is the only node, this is a warning.",
+		"See `cairnctl logs node`.")
 )
 
 // Problems of local-path volumes.
@@ -22,6 +25,12 @@ var (
 		"Move the volume, or remove the directory.")
 	VolumeNodeGone = define("VolumeNodeGone", Error, Volumes, "A volume is on a node that does not exist any more.",
 		"Let the machine with its disk join, or run `cairnctl volumes create-empty`.")
+	VolumeOverCapacity = define("VolumeOverCapacity", Warning, Volumes,
+		"A volume uses more than its claim asked for. While its disk has less than 10% free, this is an error.",
+		"Delete files in it, or raise the capacity of its PersistentVolume.")
+	VolumeTrashInTheWay = define("VolumeTrashInTheWay", Warning, Volumes,
+		"A disk is short of space or inodes, and the deleted volumes that would end that are less than a day old.",
+		"If you do not need them, run `cairnctl volumes remove`.")
 	VolumeWarning = define("VolumeWarning", Warning, Volumes, "A setting of a volume has no effect, or the list of volumes cannot be read.",
 		"See `cairnctl help volumes`.")
 )
