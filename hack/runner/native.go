@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -9,7 +10,10 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
+
+	"github.com/vishvananda/netlink"
 
 	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/build/image"
@@ -63,7 +67,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	maps.Copy(files, o.Files)
 	m := &Native{o: o, console: NewConsole(o.Console), powerOn: time.Now(), done: make(chan struct{})}
 	m.node, err = nodens.Start(ctx, nodens.Config{
-		Tree: cmp.Or(o.Root, built.Tree), Disk: o.Disk, Cmdline: o.Cmdline, StateDir: state, Name: o.Name, Address: o.Address, Address6: o.Address6,
+		Tree: cmp.Or(o.Root, built.Tree), Disk: o.Disk, Cmdline: o.cmdline(), StateDir: state, Name: o.Name, Address: o.Address, Address6: o.Address6,
 		Console: m.console, ConsoleIn: o.Input, Seed: files, WritableRoot: o.WritableRoot, CPUPercent: o.CPUPercent,
 	})
 	if err != nil {
@@ -80,6 +84,21 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 		fmt.Fprintf(m.console, "%s ended: %s\n", o.Name, exit)
 	}()
 	return m, nil
+}
+
+// cmdline returns the kernel command line. Where this machine's kernel lacks WireGuard, it names vxlan for a machine that may begin a
+// cluster and says nothing of its pod network. The command line outlasts `cairnctl config apply`, and config files win over it.
+func (o NativeOptions) cmdline() string {
+	if bytes.Contains(o.Config, []byte("flannel")) || bytes.Contains(o.Config, []byte("server_url")) || HasWireGuard() {
+		return o.Cmdline
+	}
+	return strings.TrimSpace(o.Cmdline + " cairn.cluster.flannel=vxlan")
+}
+
+// HasWireGuard reports whether this machine's kernel, which machines in namespaces share, has WireGuard. The question loads its module.
+func HasWireGuard() bool {
+	_, err := netlink.GenlFamilyGet("wireguard")
+	return err == nil
 }
 
 // card is the network card's configuration. The bridge has the first address of each network.

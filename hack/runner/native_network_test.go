@@ -51,23 +51,11 @@ func TestNativeNetworks(t *testing.T) {
 		{backend: "host-gw"}, {backend: "vxlan", dual: true}, {backend: "host-gw", dual: true}, {backend: "wireguard"},
 	} {
 		t.Run(n.String(), func(t *testing.T) {
-			if n.backend == "wireguard" {
-				requireWireguard(t)
+			if n.backend == "wireguard" && !HasWireGuard() {
+				t.Skip("this machine's kernel has no WireGuard: TestVMWireGuard tests it")
 			}
 			testNetwork(t, n)
 		})
-	}
-}
-
-// requireWireguard skips where the kernel, which machines in namespaces share with this one, lacks it.
-func requireWireguard(t *testing.T) {
-	t.Helper()
-	device := &netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: "cairn-wg-probe"}}
-	if err := netlink.LinkAdd(device); err != nil {
-		t.Skipf("this machine's kernel makes no wireguard device (%v): TestVMWireGuard tests it", err)
-	}
-	if err := netlink.LinkDel(device); err != nil {
-		t.Fatal(err)
 	}
 }
 

@@ -29,7 +29,7 @@ type oddShop struct {
 func TestNativeOddNetwork(t *testing.T) {
 	lane.Long(t, 5, lane.Native)
 	hub, till := first("hub", "10.88.0.21"), agent("till", "10.88.0.22", "https://10.88.1.21:6443")
-	hub.config = strings.Replace(hub.config, "{", "{cluster: {external_ip: [203.0.113.7]}, ", 1)
+	hub.config = strings.Replace(hub.config, "{", "{cluster: {flannel: vxlan, external_ip: [203.0.113.7]}, ", 1)
 	hub.dhcp, till.dhcp = true, true
 	till.files = map[string][]byte{"/var/lib/cairn/pod-manifests/till.yaml": []byte(
 		"---\n" + `{apiVersion: v1, kind: Pod, metadata: {name: scanner, namespace: kube-system}, spec: {containers: [{name: scanner, image: "cairn.local/hello:1"}]}}`)}

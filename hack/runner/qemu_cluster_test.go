@@ -46,7 +46,7 @@ func TestVMWireGuard(t *testing.T) {
 		f.all = append(f.all, newTestVM(t, builtImage(t), VMOptions{Name: name, Wire: wire, Address: mustPrefix(address), Pace: f.pace, Config: config}))
 		return f.all[len(f.all)-1]
 	}
-	f.server = add("shop", "10.89.0.11", "cluster: {flannel: wireguard, node_ip: 10.89.0.11}")
+	f.server = add("shop", "10.89.0.11", "cluster: {node_ip: 10.89.0.11}")
 	f.agent = add("till", "10.89.0.21", "role: agent, server_url: https://10.89.0.11:6443, cluster: {node_ip: 10.89.0.21}")
 	defer f.explain(t)
 	f.form(t)

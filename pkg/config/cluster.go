@@ -34,7 +34,7 @@ type Cluster struct {
 	// ServiceCIDR is the same for Services. Default: 10.43.0.0/16. Example: [10.43.0.0/16]
 	ServiceCIDR []string `yaml:"service_cidr,omitempty" check:"serviceCIDR"`
 	// Flannel is how pods of several machines reach each other: vxlan, host-gw, wireguard, or none for a pod network of your own.
-	// The first server sets it once and for all. Default: vxlan. Example: wireguard
+	// The first server sets it once and for all. Default: wireguard, which alone encrypts. Example: vxlan
 	Flannel string `yaml:"flannel,omitempty" check:"flannel"`
 	// TLSSANs are further names and addresses by which clients reach the API. Example: [shop.example.com]
 	TLSSANs []string `yaml:"tls_sans,omitempty" check:"host"`
@@ -87,7 +87,7 @@ const ProfileCIS = "cis"
 const (
 	DefaultPodCIDR     = "10.42.0.0/16"
 	DefaultServiceCIDR = "10.43.0.0/16"
-	DefaultFlannel     = "vxlan"
+	DefaultFlannel     = "wireguard"
 )
 
 // EffectiveRole returns the machine's role. Without a configured role the first machine is a server and the others
@@ -143,6 +143,9 @@ func (c Cluster) Life() time.Duration {
 	}
 	return d
 }
+
+// FormerFlannel is the default of k3s and of Cairn 0.1.0. Their clusters keep it.
+const FormerFlannel = "vxlan"
 
 // FlannelBackend returns Flannel. It returns "none" if Flannel is disabled, and "" if nothing is configured.
 func (c Cluster) FlannelBackend() string {

@@ -11,7 +11,8 @@ import (
 // --datastore-endpoint, --datastore-cafile, --datastore-certfile and --datastore-keyfile.
 type Datastore struct {
 	// Endpoint is https://HOST:2379,... for etcd, postgres://USER:PASSWORD@HOST:PORT/DATABASE, or
-	// mysql://USER:PASSWORD@tcp(HOST:PORT)/DATABASE. Default: the servers' own store.
+	// mysql://USER:PASSWORD@tcp(HOST:PORT)/DATABASE. PostgreSQL and MySQL are reached by verified TLS, unless the parameter
+	// sslmode or tls says otherwise. Default: the servers' own store.
 	// Example: postgres://shop:p%40ssword@db.example.com:5432/shop
 	Endpoint string `yaml:"endpoint,omitempty" check:"endpoint" secret:""`
 	// CAFile has the CA of the database's certificate, as PEM. Default: all that the machine trusts.

@@ -183,6 +183,9 @@ func (t takeover) documents() error {
 	if c.EffectiveRole() == config.RoleServer && c.Cairn.Cluster.PodSecurity == "" { // k3s let pods do anything
 		kept.Cairn.Cluster.PodSecurity = "privileged"
 	}
+	if c.EffectiveRole() == config.RoleServer && c.Cairn.ServerURL == "" && c.Cairn.Cluster.FlannelBackend() == "" { // its firewalls let that pass
+		kept.Cairn.Cluster.Flannel = cmp.Or(old.Cairn.Cluster.FlannelBackend(), config.FormerFlannel)
+	}
 	text, err := kept.Marshal()
 	if err != nil {
 		return err

@@ -119,3 +119,25 @@ func TestTakeoverFiles(t *testing.T) {
 		t.Errorf("missing: %v", want)
 	}
 }
+
+func TestTakeoverKeepsFlannel(t *testing.T) {
+	const hostGW = "k3os: {k3s_args: [server, --flannel-backend=host-gw]}"
+	for _, c := range []struct{ name, own, config, want string }{
+		{"k3s's default", "hostname: till", "", "vxlan"},
+		{"named in a file that stays", hostGW, "", ""},
+		{"named in a file that goes", hostGW, "hostname: till", "host-gw"},
+		{"the owner chooses", "hostname: till", "cairn: {cluster: {flannel: wireguard}}", ""},
+		{"an agent follows its server", "k3os: {server_url: 'https://10.0.0.1:6443', token: secret}", "", ""},
+	} {
+		s, o := newSystem(t), Options{Progress: func(string) {}}
+		if c.config != "" {
+			o.Config = []byte(c.config)
+		}
+		must(t, s.copyState(t.Context(), sda, k3osState(t, map[string]string{"k3os/system/config.yaml": c.own}), o))
+		kept, err := config.ReadSource(s.copyOf(sda) + "/lib/cairn/config.d/takeover.yaml")
+		must(t, err)
+		if got := config.Salvage([]config.Source{kept}).Cairn.Cluster.Flannel; got != c.want {
+			t.Errorf("%s: takeover.yaml names %q; want %q", c.name, got, c.want)
+		}
+	}
+}

@@ -200,8 +200,8 @@ func TestRefusals(t *testing.T) {
 			change: func(o *Joiner) {
 				o.Settings.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}
 			}},
-		{name: "other flannel", role: membership.Agent, token: c.token(token.Agent), code: CodeSettings, tells: []string{"cairn.cluster.flannel", "wireguard"},
-			change: func(o *Joiner) { o.Settings = &membership.Settings{Flannel: "wireguard"} }},
+		{name: "other flannel", role: membership.Agent, token: c.token(token.Agent), code: CodeSettings, tells: []string{"cairn.cluster.flannel", "vxlan"},
+			change: func(o *Joiner) { o.Settings = &membership.Settings{Flannel: "vxlan"} }},
 		{name: "other datastore", role: membership.Server, token: c.token(serverToken), code: CodeSettings,
 			tells:  []string{"cairn.datastore is PostgreSQL here and the servers' own store in the cluster", "or none if they have none"},
 			change: func(o *Joiner) { o.Settings.Datastore = membership.Postgres }},

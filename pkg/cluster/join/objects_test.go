@@ -37,7 +37,7 @@ func TestFoundIsIdempotent(t *testing.T) {
 	if err := createSettings(t.Context(), c.client, other); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := LoadSettings(t.Context(), c.client); err != nil || s.Flannel != "vxlan" {
+	if s, err := LoadSettings(t.Context(), c.client); err != nil || s.Flannel != "wireguard" {
 		t.Errorf("settings %+v, %v", s, err)
 	}
 	// A revoked token of the cluster comes back with another secret.

@@ -36,9 +36,9 @@ func first(t *testing.T) Joiner {
 
 func TestFoundedServer(t *testing.T) {
 	o := first(t)
-	o.Settings = &membership.Settings{Flannel: "wireguard", ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}}
+	o.Settings = &membership.Settings{Flannel: "host-gw", ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("10.96.0.0/12")}}
 	m := mustRun(t, o)
-	if !m.Founded || m.Settings.Flannel != "wireguard" || m.Settings.PodCIDRs[0].String() != "10.42.0.0/16" {
+	if !m.Founded || m.Settings.Flannel != "host-gw" || m.Settings.PodCIDRs[0].String() != "10.42.0.0/16" {
 		t.Errorf("membership %+v", m)
 	}
 	leaf, err := loadLeaf(pki.PairFile(o.path(serverTLS), pki.APIServer))
@@ -55,7 +55,7 @@ func TestFoundedServer(t *testing.T) {
 	o.Settings = &membership.Settings{Flannel: "vxlan"}
 	o.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.200")}
 	m = mustRun(t, o)
-	if !m.Founded || m.Node != "renamed" || m.Settings.Flannel != "wireguard" {
+	if !m.Founded || m.Node != "renamed" || m.Settings.Flannel != "host-gw" {
 		t.Errorf("membership %+v", m)
 	}
 	for _, want := range []string{"another server", "cairn.cluster.flannel", "new name"} {
@@ -430,7 +430,7 @@ func TestRenew(t *testing.T) {
 		t.Error(err)
 	}
 	r.Machine = r.Machine.withDefaults()
-	if a, _, err := r.ask(t.Context()); err != nil || a.Settings.Flannel != "vxlan" {
+	if a, _, err := r.ask(t.Context()); err != nil || a.Settings.Flannel != "wireguard" {
 		t.Errorf("answer %+v, %v", a, err)
 	}
 	// A lost pair is fetched again at the next start.

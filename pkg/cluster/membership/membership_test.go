@@ -128,7 +128,7 @@ func TestSettings(t *testing.T) {
 		t.Errorf("ServiceIP of nothing = %v", got)
 	}
 	own := Settings{PodCIDRs: prefixes("10.50.0.0/16"), Flannel: "vxlan"}
-	want := []Conflict{{"cairn.cluster.pod_cidr", "10.50.0.0/16", "10.42.0.0/16"}}
+	want := []Conflict{{"cairn.cluster.pod_cidr", "10.50.0.0/16", "10.42.0.0/16"}, {KeyFlannel, "vxlan", "wireguard"}}
 	if diff := cmp.Diff(want, s.Conflicts(own)); diff != "" {
 		t.Error(diff)
 	}

@@ -50,12 +50,12 @@ func (d Datastore) Known() bool {
 	return slices.Contains([]Datastore{OwnStore, Etcd, Postgres, MySQL}, d)
 }
 
-// DefaultSettings returns the settings of a cluster whose configuration says nothing.
+// DefaultSettings returns the settings of a new cluster whose configuration says nothing.
 func DefaultSettings() Settings {
 	return Settings{
 		PodCIDRs:      []netip.Prefix{netip.MustParsePrefix("10.42.0.0/16")},
 		ServiceCIDRs:  []netip.Prefix{netip.MustParsePrefix("10.43.0.0/16")},
-		Flannel:       "vxlan",
+		Flannel:       "wireguard",
 		ClusterDomain: "cluster.local",
 		Datastore:     OwnStore,
 	}

@@ -50,7 +50,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 		return o, err
 	}
 	if m.Founded {
-		o.Founding = &control.Founding{Token: d.cfg.Cairn.Token, AgentToken: d.cfg.Cairn.AgentToken}
+		o.Founding = &control.Founding{Token: d.cfg.Cairn.Token, AgentToken: d.cfg.Cairn.AgentToken, Follow: d.followFlannel}
 	}
 	o.Controllers = []control.Controller{
 		{Name: "nodes", Run: func(ctx context.Context, client kubernetes.Interface) error { return d.keepNodes(ctx, client, o) }},
@@ -71,6 +71,16 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	o.Status, o.Problems = d.status, d.problems
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})
 	return o, nil
+}
+
+// followFlannel restarts the node if it has started with another pod network than the cluster's.
+func (d *daemon) followFlannel(ctx context.Context, client kubernetes.Interface) error {
+	changed, err := join.AdoptFlannel(ctx, client, membership.Path)
+	if !changed {
+		return err
+	}
+	d.log.Warn("this server had lost its cluster's settings; the node restarts with the cluster's pod network")
+	return initctl.Client{Path: initctl.Path}.Do(ctx, initctl.Request{Verb: initctl.VerbRestart, Process: "node"})
 }
 
 // slotTrial is what init knows of the running slot.

@@ -39,7 +39,7 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	if m.Role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own {
 		o.StoreSocket = storeapi.Socket
 	}
-	o.ClockFloor = d.floor
+	o.ClockFloor, o.Problems = d.floor, d.problems
 	return o
 }
 

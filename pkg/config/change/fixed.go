@@ -155,7 +155,7 @@ func (m *member) withDefaults(from, to *config.Config) *config.Config {
 	if len(was.ServiceCIDR) > 0 && len(is.ServiceCIDR) == 0 {
 		is.ServiceCIDR = []string{config.DefaultServiceCIDR}
 	}
-	if was.FlannelBackend() != "" {
+	if backend := was.FlannelBackend(); backend != "" && backend != config.FormerFlannel { // no key also means that on an older cluster
 		is.Flannel = cmp.Or(is.Flannel, config.DefaultFlannel)
 	}
 	return &c

@@ -57,6 +57,7 @@ func TestFixedKeys(t *testing.T) {
 	special := rootOf(t, membership.Membership{Role: membership.Server, Founded: true, Settings: membership.Settings{
 		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.64.0.0/16")}, Flannel: "none",
 	}})
+	old := rootOf(t, membership.Membership{Role: membership.Server, Founded: true, Settings: membership.Settings{Flannel: "vxlan"}})
 	server := rootOf(t, membership.Membership{Role: membership.Server})
 	agent := rootOf(t, membership.Membership{Role: membership.Agent})
 	witness := rootOf(t, membership.Membership{Role: membership.Witness})
@@ -68,7 +69,7 @@ func TestFixedKeys(t *testing.T) {
 	}{
 		{"pod network", first, "", pods, "cluster.pod_cidr", "cluster.pod_cidr"},
 		{"service network", agent, joined, joined + ", cluster: {service_cidr: [10.51.0.0/16]}", "cluster.service_cidr", "cluster.service_cidr"},
-		{"flannel's backend", first, "", "cluster: {flannel: wireguard}", "cluster.flannel", "cluster.flannel"},
+		{"flannel's backend", old, "", "cluster: {flannel: wireguard}", "cluster.flannel", "cluster.flannel"},
 		{"flannel off", first, "", "cluster: {disable: [flannel]}", "cluster.disable", "cluster.disable"},
 		{"back to the defaults", special, own, "", "cluster.pod_cidr cluster.flannel", ""},
 		{"datastore", first, "", "datastore: {endpoint: 'postgres://u:p@db/shop'}", "datastore", "datastore"},
@@ -84,7 +85,9 @@ func TestFixedKeys(t *testing.T) {
 		{"a name by the kubelet", first, "", "cluster: {kubelet_args: [hostname-override=z]}", "cluster.kubelet_args", ""},
 		{"an old argument moves up", first, "cluster: {kubelet_args: [v=2, node-labels=a=b]}", "cluster: {kubelet_args: [node-labels=a=b]}", "", ""},
 		{"no cluster yet", t.TempDir(), "", pods, "", ""},
-		{"the cluster's own values", first, "", "cluster: {pod_cidr: [10.42.0.0/16], flannel: vxlan, disable: [traefik]}", "", ""},
+		{"the cluster's own values", first, "", "cluster: {pod_cidr: [10.42.0.0/16], flannel: wireguard, disable: [traefik]}", "", ""},
+		{"an older cluster without the key", old, "", "labels: {a: b}", "", ""},
+		{"an older cluster drops the key", old, "cluster: {flannel: vxlan}", "", "", ""},
 		{"other keys", special, own, own + ", labels: {a: b}, agent_token: mQ9sLtB4vNc81kR7", "", ""},
 		{"other keys beside an ignored one", first, pods, pods + ", labels: {a: b}", "", "cluster.pod_cidr"},
 		{"the ignored key goes", first, pods, "", "", ""},

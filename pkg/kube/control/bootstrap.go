@@ -163,6 +163,9 @@ func steps(client kubernetes.Interface, o Options, log *slog.Logger) []step {
 				Keys: o.tokenKeys(), FormerIdentities: o.FormerIdentities, Log: log,
 			})
 		})
+		if o.Founding.Follow != nil {
+			add("this server's pod network", func(ctx context.Context) error { return o.Founding.Follow(ctx, client) })
+		}
 	}
 	add("Secret "+join.Namespace+"/"+join.NodePrefix+o.Node, func(ctx context.Context) error { return recordSelf(ctx, client, o) })
 	return all

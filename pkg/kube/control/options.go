@@ -77,6 +77,8 @@ type Options struct {
 type Founding struct {
 	Token      string // cairn.token of its configuration; may be empty
 	AgentToken string // cairn.agent_token; the same
+	// Follow is called at each start once the cluster has its settings, which may be older than this server's. It may be nil.
+	Follow func(context.Context, kubernetes.Interface) error
 }
 
 // Controller works on the cluster's objects, on one server at a time. Run works until its context ends. If it returns earlier, it is

@@ -38,6 +38,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/servicenet"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // Options describe the node and say where its files are.
@@ -72,7 +73,8 @@ type Options struct {
 	CNIConfDir   string
 	ResolvConf   string
 
-	ClockFloor time.Time // see pki.Options
+	ClockFloor time.Time      // see pki.Options
+	Problems   *problem.Board // may be nil
 }
 
 // DefaultOptions returns the options for the node of a server.
@@ -231,7 +233,7 @@ func (n *node) runServiceNetwork(ctx context.Context) error {
 func (n *node) podNetwork() podnet.Options {
 	return podnet.Options{
 		Node: n.Name, Settings: n.Settings, Client: n.client, NodeIPs: n.addresses, StateDir: n.StateDir,
-		CNIConfDir: n.CNIConfDir, Log: n.log,
+		CNIConfDir: n.CNIConfDir, Log: n.log, Problems: n.Problems,
 	}
 }
 

@@ -71,7 +71,7 @@ func Clean(dirs ...string) error {
 			m = memory{} // unreadable: there is nothing to learn from it, and it goes as well
 		}
 		for _, p := range m.Networks {
-			errs = append(errs, syncRoutes(familyOf(p.Addr()), p, nil))
+			errs = append(errs, removeRoutes(p))
 		}
 	}
 	errs = append(errs, removeLinks(append(allDevices(), Bridge)), removeMasquerade(context.Background()))

@@ -125,6 +125,9 @@ func Restore(o Options) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", memoryFile, err)
 	}
+	if err := networks.fence(m.Backend); err != nil {
+		return errors.Join(err, forget())
+	}
 	nft, err := openTable()
 	if err == nil {
 		err = masquerade(context.Background(), nft, share, networks)

@@ -29,6 +29,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/netspace"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -82,6 +83,7 @@ func runChild(text string) int {
 		return 2
 	}
 	c.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("node", c.Node)
+	c.Problems = problem.NewBoard(filepath.Dir(c.StateDir), "node", c.Log)
 	c.interval = 200 * time.Millisecond
 	if c.Restore {
 		if err := Restore(c.Options); err != nil {

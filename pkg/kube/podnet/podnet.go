@@ -23,6 +23,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // Options say what the node is and where its files are.
@@ -35,7 +36,8 @@ type Options struct {
 	StateDir   string // what is remembered across reboots: the share, the WireGuard key
 	CNIConfDir string // where containerd finds the pod network
 
-	Log *slog.Logger
+	Log      *slog.Logger
+	Problems *problem.Board // may be nil
 
 	interval time.Duration // see session.keep; 0: ten seconds
 }

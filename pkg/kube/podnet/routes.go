@@ -61,6 +61,34 @@ func syncRoutes(f family, network netip.Prefix, want []route) error {
 	return errors.Join(errs...)
 }
 
+// fenceRoute refuses the packets to network that no other route takes. Its metric lets all others win.
+func fenceRoute(network netip.Prefix) *netlink.Route {
+	const last = 1 << 20
+	return &netlink.Route{Dst: ipNet(network), Family: familyOf(network.Addr()).netlink(), Type: unix.RTN_UNREACHABLE, Priority: last}
+}
+
+// fence keeps packets between pods off the default route while WireGuard has no device, as after a boot. They would leave in clear.
+// Other back-ends get no fence.
+func (networks prefixes) fence(backend string) error {
+	if backend != wireguardBackend {
+		return nil
+	}
+	for _, network := range networks.list() {
+		if err := netlink.RouteReplace(fenceRoute(network)); err != nil {
+			return fmt.Errorf("unreachable route to %v: %w", network, err)
+		}
+	}
+	return nil
+}
+
+// removeRoutes removes all routes that this package has set into network.
+func removeRoutes(network netip.Prefix) error {
+	if err := netlink.RouteDel(fenceRoute(network)); err != nil && !errors.Is(err, unix.ESRCH) {
+		return fmt.Errorf("remove the unreachable route to %v: %w", network, err)
+	}
+	return syncRoutes(familyOf(network.Addr()), network, nil)
+}
+
 // explain says what a gateway that no route leads to means.
 func (r route) explain(err error) error {
 	elsewhere := errors.Is(err, unix.ENETUNREACH) || errors.Is(err, unix.EHOSTUNREACH) || errors.Is(err, unix.EINVAL)

@@ -28,6 +28,7 @@ type session struct {
 
 	mtu        int
 	announce   announcement
+	down       error     // why the node has no WireGuard devices; its pods then reach no other node
 	masqueDone time.Time // when the rules were written
 	written    bool      // the CNI configuration
 }
@@ -45,6 +46,17 @@ func (s *session) setUp(ctx context.Context) error {
 	if err := enableForwarding(s.networks); err != nil {
 		return err
 	}
+	if err := s.networks.fence(s.Settings.Flannel); err != nil {
+		return err
+	}
+	err := s.setUpDevices(ctx)
+	if s.Settings.Flannel == wireguardBackend { // a shop with one machine must open without it
+		s.down, err = err, nil
+	}
+	return err
+}
+
+func (s *session) setUpDevices(ctx context.Context) error {
 	l := &leases{config: flannelConfig(s.Settings.Flannel, s.networks), share: s.share}
 	if err := s.end.setUp(ctx, l, s.ext, s.mtu); err != nil {
 		return fmt.Errorf("%s: %w", s.Settings.Flannel, err)
@@ -61,7 +73,7 @@ func (s *session) removeStale() error {
 	}
 	for _, p := range before.Networks {
 		if f := familyOf(p.Addr()); s.networks[f] != p {
-			if err := syncRoutes(f, p, nil); err != nil {
+			if err := removeRoutes(p); err != nil {
 				return err
 			}
 		}
@@ -105,7 +117,7 @@ func (s *session) changed() error {
 		return fmt.Errorf("%w: the interface is %s with MTU %d and was %s with MTU %d", errAgain, ext.name, ext.mtu, s.ext.name, s.ext.mtu)
 	}
 	for f, name := range s.end.devices() {
-		if name == "" || !s.share[f].IsValid() {
+		if name == "" || !s.share[f].IsValid() || s.down != nil {
 			continue
 		}
 		if _, err := netlink.LinkByName(name); err != nil {
@@ -118,10 +130,17 @@ func (s *session) changed() error {
 // step brings everything to where it should be, and reports whether all of it is. Pods may start once others can know of
 // this node and packets can leave; that some other node says nonsense does not matter for that.
 func (s *session) step(ctx context.Context) bool {
-	announced := s.tell(ctx)
-	s.say("tell the cluster", announced)
+	if s.down != nil {
+		s.down = s.setUpDevices(ctx)
+	}
+	s.say("set up WireGuard", s.down)
+	s.Problems.Set("pod network", wireguardProblems(s.down, len(s.nodes.all()) <= 1)...)
 
-	followed := s.follow()
+	var announced, followed error
+	if s.down == nil {
+		announced, followed = s.tell(ctx), s.follow()
+	}
+	s.say("tell the cluster", announced)
 	s.say("follow other nodes", followed)
 
 	var masqueraded error

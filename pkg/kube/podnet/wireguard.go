@@ -16,11 +16,13 @@ import (
 	"github.com/flannel-io/flannel/pkg/ip"
 	"github.com/flannel-io/flannel/pkg/lease"
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -145,6 +147,28 @@ func (w wireguardEnd) apply(peers []peer, networks prefixes, _ external) error {
 		errs = append(errs, syncRoutes(family(f), network, []route{{dst: network, link: link.Attrs().Index}}))
 	}
 	return errors.Join(errs...)
+}
+
+// wireguardProblems tells the owner why the node has no WireGuard devices. down is the error of setUp, or nil.
+func wireguardProblems(down error, alone bool) problem.List {
+	const effect = "so the pods of this machine reach no other node"
+	var p problem.Problem
+	switch {
+	case down == nil:
+		return nil
+	case errors.Is(down, unix.EOPNOTSUPP):
+		p = problem.WireGuardDown.New("", "the kernel has no WireGuard, %s", effect).
+			WithRemedy("Start the machine with a kernel that has it, as all of Cairn's do. A new cluster can do without encryption, by `flannel: vxlan`.")
+	case errors.Is(down, unix.EADDRINUSE):
+		p = problem.WireGuardDown.New("", "something else uses the pod network's UDP port, %s", effect).
+			WithRemedy("Give your own VPN or pod another port than %d and %d.", firewall.WireGuardPort, firewall.WireGuardPort6)
+	default:
+		p = problem.WireGuardDown.New("", "WireGuard cannot be set up, %s", effect)
+	}
+	if alone {
+		p.Severity = problem.Warning
+	}
+	return problem.List{p}
 }
 
 // wireguardPeer is another node as a device knows it.

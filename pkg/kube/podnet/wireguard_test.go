@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,6 +19,9 @@ import (
 	"golang.zx2c4.com/wireguard/ipc"
 	"golang.zx2c4.com/wireguard/tun"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
+
+	"github.com/cairn-os/cairn/pkg/boot/firewall"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // userWireguard makes the devices that the kernel would, by WireGuard's own program in this process: what configures the
@@ -62,6 +66,41 @@ func userWireguard(o Options) error {
 		}()
 	}
 	return nil
+}
+
+// TestWireguardDown has a node that cannot set up WireGuard: its kernel lacks it, or else the port is taken. Its pods run, and none of their
+// packets for another node leaves.
+func TestWireguardDown(t *testing.T) {
+	l := newLane(t)
+	l.api.start()
+	n := l.node(1, wireguardBackend, pods4, pods6)
+	var taken net.PacketConn
+	must(t, n.ns.Do(func() (err error) {
+		taken, err = net.ListenPacket("udp", fmt.Sprint(":", firewall.WireGuardPort))
+		return err
+	}))
+	defer taken.Close()
+	reports := func(want problem.Severity) {
+		t.Helper()
+		n.await("the problem as "+string(want), func() bool {
+			all, _ := problem.Read(filepath.Dir(n.child.StateDir), "node") // it is missing at first
+			return all.Of(want).Has(problem.WireGuardDown) && !strings.Contains(all[0].Remedy, "logs")
+		})
+	}
+	l.api.add(n.child.Node, shareOf(1, pods4, pods6)...)
+	n.start()
+	n.ready()
+	reports(problem.Warning)
+	a, b := n.pod("a"), n.pod("b")
+	a.reaches(b.addresses[ipv4], 100, a.addresses[ipv4])
+
+	l.api.add("n2", shareOf(2, pods4, pods6)...)
+	reports(problem.Error)
+	for _, far := range list(shareOf(2, pods4, pods6)...) {
+		if _, err := n.ask(far.Addr().Next(), 100); !errors.Is(err, unix.EHOSTUNREACH) {
+			t.Errorf("a packet to the pods %v: %v; want %v", far, err, unix.EHOSTUNREACH)
+		}
+	}
 }
 
 // TestWireguardPeers sends encrypted packets between devices that were there before. The devices themselves are flannel's
