@@ -176,6 +176,8 @@ func (u *upgrades) newJudge(before map[string]int, progress func(health.Progress
 	}
 	if u.opt.Upgrades.Store {
 		o.Store = storeHealth
+	} else if u.opt.Upgrades.Server {
+		o.Datastore = u.awaitedDatastore
 	}
 	return health.New(o)
 }
@@ -194,6 +196,17 @@ func (u *upgrades) lookAtCordon(context.Context) health.Finding {
 		return health.Finding{Text: "the cordon for the restart is not taken back yet", Remote: true}
 	}
 	return health.Finding{OK: true, Text: "no cordon of this machine's own"}
+}
+
+// awaitedDatastore returns why the process store cannot use an external database, or "".
+func (u *upgrades) awaitedDatastore(ctx context.Context) string {
+	st, _ := u.init.Status(ctx) // the control plane's check fails all the same
+	for _, p := range st.Processes {
+		if p.Name == "store" && p.ReadyS == 0 {
+			return p.Message
+		}
+	}
+	return ""
 }
 
 // storeHealth asks the store of this machine.

@@ -34,6 +34,15 @@ func nodeLook(node func() Node) Look {
 // nodeLeaseDurationSeconds of 40, of which it takes a quarter), and one such write may be late.
 const stillness = 30 * time.Second
 
+func datastoreLook(why func(context.Context) string) Look {
+	return Look{Name: "datastore", Do: func(ctx context.Context) Finding {
+		if text := why(ctx); text != "" {
+			return Finding{Text: text, Remote: true}
+		}
+		return Finding{OK: true, Text: "nothing waits for it"}
+	}}
+}
+
 // storeWatch remembers the index from look to look.
 type storeWatch struct {
 	seen  bool

@@ -38,6 +38,8 @@ type Options struct {
 	ControlPlane kubeclient.Access
 	// Store tells how the machine's member of the store is.
 	Store func(ctx context.Context) (Store, error)
+	// Datastore returns why the machine cannot use its external datastore, or "". The control plane alone would not tell the cause.
+	Datastore func(ctx context.Context) string
 	// More are further looks.
 	More []Look
 	// Uptime is the time since power-on. nil: since New.
@@ -82,6 +84,9 @@ func (o Options) looks() []Look {
 	}
 	if o.Store != nil {
 		all = append(all, storeLook(o.Store))
+	}
+	if o.Datastore != nil {
+		all = append(all, datastoreLook(o.Datastore))
 	}
 	if o.ControlPlane != nil {
 		all = append(all, planeLook(o.ControlPlane))

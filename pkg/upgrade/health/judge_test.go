@@ -351,3 +351,17 @@ func FuzzShorten(f *testing.F) {
 		}
 	})
 }
+
+// TestDatastore has a release that the database does not let in. The reason of the rollback must have the store's words.
+func TestDatastore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const why = "the server offers no TLS; add sslmode=disable to the endpoint"
+		j, err := New(Options{Datastore: func(context.Context) string { return why }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if v, err := j.Run(t.Context(), time.Minute); err != nil || v.Healthy || !strings.Contains(v.Reason, why) {
+			t.Errorf("Run = %+v, %v; want a failure with the cause", v, err)
+		}
+	})
+}
