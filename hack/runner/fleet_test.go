@@ -92,7 +92,7 @@ func newFleet(t *testing.T, specs ...fleetSpec) *fleet {
 }
 
 // useRoomyDisk gives the machines, before they start, a file system in memory that is nearly empty. Otherwise they share this machine's,
-// and if less than a tenth of that is free, their trash gives up a deleted volume within seconds.
+// and if less than a tenth of that is free, their status reports the shortage.
 func (f *fleet) useRoomyDisk() {
 	f.t.Helper()
 	must(f.t, unix.Mount("tmpfs", f.dir, "tmpfs", 0, "size=16g"))

@@ -63,6 +63,38 @@ func TestNativeFullVar(t *testing.T) {
 	})
 }
 
+// TestNativeFullVolume has one pod fill the disk until the kubelet evicts the others. Their volumes, the trash and their image stay.
+func TestNativeFullVolume(t *testing.T) {
+	lane.Long(t, 3, lane.Native)
+	s := newSmallServer(t, 234)
+	does(t, s, "kubectl label node small-234 shop=7")
+	does(t, s, "kubectl apply -f -", salesClaim, tillWith("till", "sales"), strings.ReplaceAll(salesClaim, "sales", "menu"), tillWith("board", "menu"))
+	for _, pod := range []string{"deploy/till", "deploy/board"} {
+		shows(t, s, inPod(pod, "echo runs"), "^runs$")
+		doesInPod(t, s, pod, "echo rolls > /data/kept")
+	}
+	does(t, s, "kubectl delete deploy/board pvc/menu")
+	shows(t, s, "cairnctl volumes", `default +menu .* deleted `)
+
+	s.fillByPod(`for size in 1G 256M 64M 16M 4M 1M 64K 4K; do while fallocate -l $size $size-$((n=n+1)); do :; done; done`)
+	showsProblem(t, s, problem.VolumeOverCapacity, "default/hoard.*capacity is 1Mi.*less than 10%")
+	showsProblem(t, s, problem.NodePressure)
+	shows(t, s, "crictl ps -q | wc -l", "^0$")
+	answers(t, s, "cat /var/lib/cairn/storage/*_sales/kept /var/lib/cairn/storage/.trash/*/*_menu/kept", "^rolls\nrolls$")
+	answers(t, s, "crictl images", "hello")
+	does(t, s, `kubectl patch configmap sales -p '{"data": {"last": "1"}}'`)
+
+	s.deleteHoard()
+	shows(t, s, "cat /var/lib/cairn/storage/.trash/*/*_menu/kept", "^rolls$")
+	shows(t, s, inPod("deploy/till", "cat /data/kept"), "^rolls$")
+
+	t.Log("A volume beyond its claim on a disk with room is a warning, and its remedy works.")
+	does(t, s, `kubectl get pvc sales -o jsonpath={.spec.volumeName} | xargs kubectl patch pv -p '{"spec":{"capacity":{"storage":"1Mi"}}}'`)
+	doesInPod(t, s, "deploy/till", "head -c 3000000 /dev/zero > /data/big")
+	s.remedyFinds(showsProblem(t, s, problem.VolumeOverCapacity, "default/sales"), "patched")
+	awaitProblems(t, s, "cairnctl", func(all problem.List) error { return unless(!all.Has(problem.VolumeOverCapacity), "there are %v", all) })
+}
+
 // smallServer is a server that is alone, with an ext4 of its own as /var.
 type smallServer struct {
 	host
@@ -199,6 +231,7 @@ func (s *smallServer) remedyFinds(p problem.Problem, culprit string) {
 func (s *smallServer) deleteHoard() {
 	s.t.Helper()
 	does(s.t, s, "kubectl delete pod hoard --ignore-not-found; kubectl delete pvc hoard")
+	s.remedyFinds(showsProblem(s.t, s, problem.VolumeTrashInTheWay, "default/hoard"), "")
 	s.recovers()
 }
 

@@ -194,5 +194,7 @@ func TestNativeVolumesOnAnotherDisk(t *testing.T) {
 	does(t, m, "kubectl delete deploy/till pvc/sales sc/ssd")
 	t.Log(shows(t, m, "cairnctl volumes", `default +sales +3\.8 MiB .* deleted `))
 	does(t, m, "head -c 5800000 /dev/zero > /var/mnt/ssd/filler")
-	shows(t, m, "cairnctl volumes; cairnctl logs node | grep trash", `(?s)STATE\n\n.*short of space`)
+	showsProblem(t, m, problem.VolumeTrashInTheWay, "default/sales")
+	does(t, m, "printf 25 > /var/mnt/ssd/volumes/.trash/hours") // a day later
+	shows(t, m, "cairnctl volumes; kubectl get events", `(?s)STATE\n\n.*TrashRemovedEarly.*default/sales`)
 }

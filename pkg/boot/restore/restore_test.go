@@ -51,7 +51,7 @@ func boot(t *testing.T, root string) {
 // files lists the contents of all files, each with its directory below layout.StateDir.
 func files(t *testing.T, root string) (all []string) {
 	must(t, filepath.WalkDir(root, func(file string, e fs.DirEntry, err error) error {
-		if err != nil || e.IsDir() {
+		if err != nil || e.IsDir() || strings.HasSuffix(file, "/.trash/hours") {
 			return err
 		}
 		data, err := os.ReadFile(file)

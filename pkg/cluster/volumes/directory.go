@@ -1,16 +1,13 @@
 package volumes
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -81,9 +78,9 @@ func (l List) Scan() (all []Directory, err error) {
 			}
 		}
 		for _, e := range t.entries {
-			if name := e.volume(); name != "" {
-				d := describe(filepath.Join(e.path, name))
-				d.ID, d.State, d.Deleted, d.HoursLeft = e.id, Deleted, e.deleted, max(KeepHours-(t.hours-e.hours), 0)
+			if e.volume() != "" {
+				d := e.describe()
+				d.HoursLeft = max(KeepHours-(t.hours-e.hours), 0)
 				all = append(all, d)
 			}
 		}
@@ -176,28 +173,6 @@ func (d Directory) Remove(now time.Time) error {
 		return err
 	}
 	return e.remove()
-}
-
-// DiskUsage counts bytes as du(1) does: holes not at all, and a file with several names once.
-func DiskUsage(ctx context.Context, dir string) (used int64, err error) {
-	linked := map[uint64]bool{}
-	err = filepath.Walk(dir, func(_ string, info fs.FileInfo, err error) error {
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil // its pod has just deleted it
-		}
-		if err != nil {
-			return err
-		}
-		file := info.Sys().(*syscall.Stat_t)
-		if !linked[file.Ino] {
-			used += file.Blocks * 512
-		}
-		if file.Nlink > 1 {
-			linked[file.Ino] = true
-		}
-		return ctx.Err()
-	})
-	return used, err
 }
 
 // isShared reports whether path is on a file server. Every node that mounts it sees the directories of all others.

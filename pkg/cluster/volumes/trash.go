@@ -2,11 +2,9 @@ package volumes
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -18,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
-	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // The trash lies beside the volumes, so that a rename moves one there:
@@ -38,13 +35,8 @@ const (
 const (
 	// KeepHours is how long a machine runs before it removes a deleted volume.
 	KeepHours = 7 * 24
-	// sweepInterval is shorter than the 10 s at which the kubelet looks for pods to evict.
-	sweepInterval = 5 * time.Second
-	// reservePercent of a disk's space and inodes must be free, or the trash gives way. The kubelet evicts pods at 5%.
-	reservePercent = 10
-	// The kubelet deletes unused images when less than imagePercent of the data partition is free. The trash gives way a little earlier.
-	imagePercent = 20
-	imageMargin  = 2
+	// leastHours is how long it runs before it removes one from a disk that is short of room.
+	leastHours = 24
 )
 
 // entry is a directory in the trash that holds one deleted volume.
@@ -109,6 +101,21 @@ func Discard(path string, now time.Time) error {
 	return err
 }
 
+// CheckDiscard returns an error if Discard could not keep the directory at path. It changes nothing.
+func CheckDiscard(path string) error {
+	var dir unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, path, unix.AT_SYMLINK_NOFOLLOW, 0, &dir); err != nil {
+		return ignoreMissing(&fs.PathError{Op: "statx", Path: path, Err: err})
+	}
+	if dir.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {
+		return fmt.Errorf("%s is a mount point, so its files cannot go to the trash; unmount it first", path)
+	}
+	if _, err := readTrash(filepath.Dir(path)); err != nil {
+		return fmt.Errorf("the files of %s cannot go to the trash: %w", path, err)
+	}
+	return nil
+}
+
 // discard returns the entry, which has no path if there was nothing to discard.
 func discard(path string, now time.Time) (entry, error) {
 	if _, err := os.Lstat(path); err != nil {
@@ -124,6 +131,7 @@ func discard(path string, now time.Time) (entry, error) {
 	if err := os.MkdirAll(e.path, 0o700); err != nil {
 		return entry{}, fmt.Errorf("move %s to the trash: %w", path, err)
 	}
+	_ = t.saveHours() // so that the file is there when the disk is full; without it, entries only stay longer
 	if err := errors.Join(atomicfile.SyncDir(t.path), atomicfile.SyncDir(dir)); err != nil {
 		return entry{}, err
 	}
@@ -151,60 +159,11 @@ func (e entry) remove() error {
 	return os.RemoveAll(doomed)
 }
 
-// KeepSweeping removes deleted volumes when they are old or their disk gets short, until ctx ends.
-func KeepSweeping(ctx context.Context, log *slog.Logger) {
-	hourBegan, reported := time.Now(), ""
-	var g gauge
-	dirs, listed := []string{Dir}, time.Time{}
-	for {
-		hourPassed := time.Since(hourBegan) >= time.Hour // by the monotonic clock
-		if hourPassed {
-			hourBegan = time.Now()
-		}
-		if file, err := os.Stat(ListPath); err == nil && !file.ModTime().Equal(listed) {
-			l, _ := Load(ListPath) // a damaged one leaves only Dir
-			dirs, listed = l.With(Dir).Dirs, file.ModTime()
-		}
-		var err error
-		for _, dir := range dirs {
-			err = errors.Join(err, sweep(dir, hourPassed, func(left []entry) bool { return g.isShort(ctx, dir, left) }, log))
-		}
-		if err != nil && err.Error() != reported {
-			log.Error("deleted volumes not removed", "error", err)
-			reported = err.Error()
-		}
-		if retry.Pause(ctx, sweepInterval) != nil {
-			return
-		}
-	}
-}
-
-// sweep removes from the trash in dir what is too old, and then the oldest entries while short reports true.
-func sweep(dir string, hourPassed bool, short func(left []entry) bool, log *slog.Logger) error {
-	t, err := readTrash(dir)
-	for _, path := range t.removing {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	if hourPassed && len(t.entries) > 0 {
-		t.hours++
-		err = errors.Join(err, atomicfile.Write(filepath.Join(t.path, hoursName), []byte(strconv.Itoa(t.hours)), 0o600))
-	}
-	for i, e := range t.entries {
-		why := "it is old"
-		if t.hours-e.hours <= KeepHours {
-			if !short(t.entries[i:]) {
-				break
-			}
-			why = "the disk is short of space"
-		}
-		name := e.volume()
-		if failed := e.remove(); failed != nil {
-			err = errors.Join(err, failed)
-			continue
-		}
-		log.Info("deleted volume removed from the trash", "volume", name, "cause", why)
-	}
-	return err
+// describe returns the entry's volume.
+func (e entry) describe() Directory {
+	d := describe(filepath.Join(e.path, e.volume()))
+	d.ID, d.State, d.Deleted = e.id, Deleted, e.deleted
+	return d
 }
 
 // volume returns the name of the entry's directory. It is "" after a power cut in Discard.
@@ -214,54 +173,4 @@ func (e entry) volume() string {
 		return ""
 	}
 	return files[0].Name()
-}
-
-// gauge finds out whether a disk needs the space of its trash. It remembers the sizes of entries, which do not change.
-type gauge struct{ sizes map[string]int64 }
-
-// isShort reports whether the file system of dir needs the space of these entries.
-func (g *gauge) isShort(ctx context.Context, dir string, entries []entry) bool {
-	var disk unix.Statfs_t
-	if unix.Statfs(dir, &disk) != nil {
-		return false
-	}
-	var here, data unix.Stat_t
-	onDataPartition := unix.Stat(dir, &here) == nil && unix.Stat(Dir, &data) == nil && here.Dev == data.Dev
-	return lacksRoom(disk, onDataPartition, func() uint64 { return uint64(g.measure(ctx, entries)) / uint64(disk.Bsize) })
-}
-
-// measure returns the bytes that the entries use.
-func (g *gauge) measure(ctx context.Context, entries []entry) (total int64) {
-	sizes := map[string]int64{}
-	for _, e := range entries {
-		size, known := g.sizes[e.path]
-		if !known {
-			if e.volume() == "" {
-				continue // Discard has not filled it yet
-			}
-			size, _ = DiskUsage(ctx, e.path) // what can be read counts
-		}
-		sizes[e.path] = size
-		total += size
-	}
-	g.sizes = sizes
-	return total
-}
-
-// lacksRoom decides whether the trash must give way. trashBlocks returns its size. Images are a reason only if the trash makes the
-// difference: on a disk that is too full for them anyway, removing a volume would save none.
-func lacksRoom(disk unix.Statfs_t, onDataPartition bool, trashBlocks func() uint64) bool {
-	below := func(free, percent uint64) bool { return free*100 < disk.Blocks*percent }
-	if below(disk.Bavail, reservePercent) || disk.Ffree*100 < disk.Files*reservePercent {
-		return true
-	}
-	if !onDataPartition {
-		return false
-	}
-	for _, percent := range []uint64{imagePercent + imageMargin, imagePercent} {
-		if below(disk.Bavail, percent) && !below(disk.Bavail+trashBlocks(), percent) {
-			return true
-		}
-	}
-	return false
 }

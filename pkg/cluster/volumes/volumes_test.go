@@ -3,17 +3,14 @@ package volumes
 import (
 	"errors"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-	"golang.org/x/sys/unix"
 )
 
 var noon = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
@@ -66,84 +63,6 @@ func TestList(t *testing.T) {
 	must(t, Retire(path))
 	if got, err := Load(path); err != nil || !cmp.Equal(got, List{Dirs: l.Dirs}) {
 		t.Errorf("after Retire: %+v, %v; want only Dirs", got, err)
-	}
-}
-
-func TestSweep(t *testing.T) {
-	const all = "pvc-3 orphaned, pvc-1 deleted, pvc-2 deleted"
-	for _, tt := range []struct {
-		name       string
-		hours      int // that the file has; pvc-1 was deleted at 0, pvc-2 at 10
-		hourPassed bool
-		shortFor   int // removals
-		want       string
-	}{
-		{"young, whatever the clock said", 10, true, 0, all},
-		{"the last hour", KeepHours, false, 0, all},
-		{"one is old", KeepHours, true, 0, "pvc-3 orphaned, pvc-2 deleted"},
-		{"both are old", KeepHours + 11, false, 0, "pvc-3 orphaned"},
-		{"the count was lost", 0, true, 0, all},
-		{"short until one is gone", 10, false, 1, "pvc-3 orphaned, pvc-2 deleted"},
-		{"short for good", 10, false, 9, "pvc-3 orphaned"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			dir := t.TempDir()
-			setHours := func(n int) {
-				must(t, os.WriteFile(filepath.Join(dir, trashName, hoursName), []byte(strconv.Itoa(n)), 0o600))
-			}
-			must(t, Discard(fill(t, dir, "pvc-1_shop_a"), noon))
-			setHours(10)
-			must(t, Discard(fill(t, dir, "pvc-2_shop_b"), time.Unix(0, 0)))
-			fill(t, dir, "pvc-3_shop_c")
-			interrupted := fill(t, dir, filepath.Join(trashName, removingPrefix+"1"))
-			setHours(tt.hours)
-			left := tt.shortFor
-			must(t, sweep(dir, tt.hourPassed, func([]entry) bool { left--; return left >= 0 }, slog.New(slog.DiscardHandler)))
-			if got := states(t, List{Node: "till", Dirs: []string{dir}}); got != tt.want {
-				t.Errorf("left: %s; want %s", got, tt.want)
-			}
-			if _, err := os.Stat(interrupted); err == nil {
-				t.Error("an interrupted removal was not finished")
-			}
-		})
-	}
-}
-
-func TestLacksRoom(t *testing.T) {
-	for _, tt := range []struct {
-		name                    string
-		free, freeInodes, trash uint64 // of 1000
-		data, want              bool
-	}{
-		{"room", 220, 100, 500, true, false},
-		{"images are next", 219, 900, 500, true, true},
-		{"images go because of the trash", 150, 900, 60, true, true},
-		{"images go anyway", 150, 900, 10, true, false},
-		{"a small trash makes no difference", 210, 900, 1, true, false},
-		{"another disk has no images", 150, 900, 500, false, false},
-		{"pods are next", 99, 900, 1, true, true},
-		{"another disk is full", 99, 900, 1, false, true},
-		{"few inodes", 900, 99, 1, true, true},
-	} {
-		disk := unix.Statfs_t{Blocks: 1000, Bavail: tt.free, Files: 1000, Ffree: tt.freeInodes}
-		if got := lacksRoom(disk, tt.data, func() uint64 { return tt.trash }); got != tt.want {
-			t.Errorf("%s: lacksRoom = %v; want %v", tt.name, got, tt.want)
-		}
-	}
-}
-
-func TestMeasure(t *testing.T) {
-	dir := t.TempDir()
-	path := fill(t, dir, "pvc-1_shop_a")
-	must(t, os.WriteFile(filepath.Join(path, "big"), make([]byte, 1<<20), 0o644))
-	must(t, Discard(path, noon))
-	trash, err := readTrash(dir)
-	must(t, err)
-	var g gauge
-	for range 2 { // the second time from memory
-		if got := g.measure(t.Context(), trash.entries); got>>20 != 1 {
-			t.Errorf("measure = %d; want 1 MiB and a little", got)
-		}
 	}
 }
 

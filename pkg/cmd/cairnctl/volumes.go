@@ -26,7 +26,7 @@ The list comes from the disks, so it needs no cluster. DIR lists one directory, 
 
 States:
   bound      a claim has it
-  deleted    it is in the trash, for 7 days while the disk has room
+  deleted    it is in the trash, for 7 days; for one day if its room ends a shortage of the disk
   orphaned   no PersistentVolume names it; it stays until you remove it
   released   its PersistentVolume has no claim
   elsewhere  its PersistentVolume is bound to another node

@@ -2,8 +2,10 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"net/netip"
+	"sync"
 	"time"
 
 	"github.com/miekg/dns"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/kube/addons/enabled"
 	"github.com/cairn-os/cairn/pkg/kube/addons/netpol"
@@ -49,14 +52,27 @@ func (n *node) runAddons(ctx context.Context) error {
 func (n *node) storageOptions() storage.Options {
 	return storage.Options{
 		Client: n.client, Node: n.Name, Server: n.Role == membership.Server,
-		Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log,
+		Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log, Problems: n.Problems,
 	}
 }
 
 // sweepTrash removes deleted volumes until ctx ends. It needs no API server: a full disk may be why none answers.
 func (n *node) sweepTrash(ctx context.Context) error {
-	volumes.KeepSweeping(ctx, n.log)
+	var events sync.WaitGroup
+	defer events.Wait()
+	s := volumes.Sweeper{Log: n.log, Problems: n.Problems, RemovedEarly: func(d volumes.Directory) {
+		events.Go(func() { n.reportRemoval(ctx, d) })
+	}}
+	s.Run(ctx)
 	return nil
+}
+
+// reportRemoval writes the Event of a volume that has left the trash early. It keeps trying: a store on the same disk refuses Events until
+// it has noticed the room.
+func (n *node) reportRemoval(ctx context.Context, d volumes.Directory) {
+	e := nodeevent.Event{Node: n.Name, Warning: true, Reason: "TrashRemovedEarly", At: time.Now(), Message: fmt.Sprintf(
+		"The deleted volume %s of the claim %s was removed from the trash, because that ended a shortage of its disk.", d.Name, d.ClaimName())}
+	_ = retry.Poll(ctx, 30*time.Second, func(ctx context.Context) bool { return nodeevent.Create(ctx, n.client, e) == nil }) // the log has it too
 }
 
 // awaitNames returns when this machine's DNS knows the cluster's Services, or after 15 s. Pods would start a moment earlier otherwise, and

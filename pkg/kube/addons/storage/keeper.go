@@ -25,6 +25,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const (
@@ -43,6 +44,7 @@ type Options struct {
 	ListPath string
 	Socket   string
 	Log      *slog.Logger
+	Problems *problem.Board // may be nil
 }
 
 // Keeper looks after the volumes of one node.
@@ -96,6 +98,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	defer l.Close()
 	parts.Go(func() { k.provisioning.Run(ctx) })
 	parts.Go(func() { k.serve(ctx, l) })
+	parts.Go(func() { k.watchCapacity(ctx) })
 	for {
 		k.save()
 		k.recordClaims()

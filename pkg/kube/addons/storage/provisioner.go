@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -116,8 +115,9 @@ func (p provisioner) Delete(_ context.Context, v *corev1.PersistentVolume) error
 		return fmt.Errorf("%s was not made for this volume and stays; delete the PersistentVolume yourself", path)
 	}
 	err := volumes.Discard(path, time.Now())
-	if errors.Is(err, syscall.ENOSPC) { // the trash would give way at once
-		return os.RemoveAll(path)
+	if errors.Is(err, syscall.ENOSPC) {
+		return fmt.Errorf("the disk has no room to move %s to the trash, so it stays until there is some; "+
+			"to delete its files now, run 'kubectl delete pv %[2]s', then 'cairnctl volumes remove %[2]s' on its machine", path, v.Name)
 	}
 	return err
 }

@@ -195,6 +195,9 @@ func (k *Keeper) exchange(ctx context.Context, d volumes.Directory, t target) (s
 	if i := slices.IndexFunc(pods, func(p corev1.Pod) bool { return !hasController(p) }); i >= 0 && hadDirectory {
 		return "", fmt.Errorf("the pod %s uses the claim %s, and nothing would start it again; delete the pod first", pods[i].Name, t)
 	}
+	if err := volumes.CheckDiscard(path); err != nil {
+		return "", err
+	}
 	// This step fails if the two are on different disks, before anything has changed.
 	beside := volumes.Directory{Path: filepath.Join(filepath.Dir(path), volumes.DirectoryName("pvc-"+string(uuid.NewUUID()), t.namespace, t.name))}
 	if err := d.MoveTo(beside.Path); errors.Is(err, syscall.EXDEV) {

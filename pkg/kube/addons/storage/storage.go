@@ -5,6 +5,7 @@
 // snapshot they hold the newest data. Package volumes handles the directories; this one handles the objects.
 //
 //	provisioner, keeper, requests   in the process node: new and released volumes, the volumes.List, and what cairnctl asks for
+//	capacity                        in the process node: volumes that use more than their claims asked for
 //	controller, move                on a server: what a node has no right to do
 package storage
 
