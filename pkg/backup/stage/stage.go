@@ -18,7 +18,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
 	"github.com/cairn-os/cairn/pkg/boot/restore"
-	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Paths below layout.StateDir.
@@ -80,34 +79,6 @@ func (s Stager) Run(ctx context.Context, b *backup.Reader) (_ restore.Plan, err 
 }
 
 func (s Stager) staged(path string) string { return filepath.Join(s.Root, restore.Dir, path) }
-
-// checkRoom refuses a backup that does not fit, so that unpacking does not fill the disk of a running machine.
-func (s Stager) checkRoom(h backup.Header) error {
-	const storeCopies = 3 // the snapshot, the database, and its log
-	type disk struct {
-		dir        string
-		need, free int64
-	}
-	disks := map[unix.Fsid]disk{}
-	add := func(dir string, need int64) error {
-		var st unix.Statfs_t
-		if err := unix.Statfs(filepath.Join(s.Root, dir), &st); err != nil {
-			return fmt.Errorf("statfs %s: %w", dir, err)
-		}
-		disks[st.Fsid] = disk{dir, disks[st.Fsid].need + need, int64(st.Bavail) * int64(st.Bsize)}
-		return nil
-	}
-	err := add(layout.StateDir, storeCopies*h.StoreBytes)
-	for _, v := range s.Choice.Volumes {
-		err = errors.Join(err, add(filepath.Dir(v.Path), v.UsedBytes))
-	}
-	for _, d := range disks {
-		if d.need > d.free {
-			return fmt.Errorf("the backup needs %d MiB in %s, and %d MiB are free; make room there, or use a larger disk", d.need>>20, d.dir, d.free>>20)
-		}
-	}
-	return err
-}
 
 func (s Stager) unpack(ctx context.Context, b *backup.Reader) (err error) {
 	extractors := map[string]*volumetar.Extractor{}

@@ -20,7 +20,8 @@ import (
 const restoreBackupLong = `Bring a cluster back from a file of "cairnctl backup", on a blank machine or on one of its servers.
 
 The command first unpacks and checks the whole backup. If that fails, nothing has changed. Then the machine reboots and takes
-the backup's state. What it had before is kept in /var/lib/cairn/replaced, and replaced volumes go to the trash.
+the backup's state. What it had before is kept in /var/lib/cairn/replaced, and replaced volumes stay in the trash for a day at
+least. If there is no room to keep them, the command refuses.
 
 A blank machine takes the place of the server that made the backup, with its volumes and its configuration. What the machine's
 own config files say wins, so it may have another name and address.
