@@ -14,7 +14,8 @@ import (
 // Bytes that are not UTF-8 stay, so that the reader of a format can name their line.
 func Decode(data []byte) []byte {
 	text, _, _ := transform.Bytes(unicode.BOMOverride(transform.Nop), data) // it replaces broken UTF-16 by U+FFFD, and does not fail
-	return bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
+	return bytes.ReplaceAll(text, []byte("\n\ufeff"), []byte("\n")) // the marks of files that were joined
 }
 
 // ReadFile returns the decoded content of the file at path.

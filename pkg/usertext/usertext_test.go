@@ -3,6 +3,7 @@ package usertext
 import (
 	"bytes"
 	"testing"
+	"time"
 	"unicode/utf8"
 )
 
@@ -16,6 +17,7 @@ func TestDecode(t *testing.T) {
 		"UTF-16BE":             {"\xfe\xff\x00\xe4\x00\n", "ä\n"},
 		"UTF-16 that is cut":   {"\xff\xfea\x00b", "a\ufffd"},
 		"CRLF and CR":          {"a\r\nb\rc\r\r\n", "a\nb\nc\n\n"},
+		"two files joined":     {"\ufeffa\r\n\ufeffb\r\n", "a\nb\n"},
 		"Windows-1252":         {"\xe4\n", "\xe4\n"},
 		"mark, then not UTF-8": {"\xef\xbb\xbf\xe4", "\xe4"},
 	} {
@@ -33,4 +35,21 @@ func FuzzDecode(f *testing.F) {
 			t.Errorf("Decode(%q in UTF-16) = %q; want UTF-8 without CR", data, got)
 		}
 	})
+}
+
+func TestParseDuration(t *testing.T) {
+	const day, refused = 24 * time.Hour, -time.Nanosecond
+	for text, want := range map[string]time.Duration{
+		"30d": 30 * day, "1d12h": 36 * time.Hour, "1.5d": 36 * time.Hour, "0d": 0, "0": 0, "90s": 90 * time.Second, "-1h": -time.Hour,
+		"": refused, "d": refused, "30": refused, "30 d": refused, "30days": refused, "1h2d": refused, "1d-1h": refused, "-1d": refused,
+		"1d1d": refused, "999999d": refused, "100000d2000000h": refused,
+	} {
+		got, err := ParseDuration(text)
+		if err != nil {
+			got = refused
+		}
+		if got != want {
+			t.Errorf("ParseDuration(%q) = %v, %v; want %v", text, got, err, want)
+		}
+	}
 }
