@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/robfig/cron/v3"
+
+	"github.com/cairn-os/cairn/pkg/config/sshkey"
 )
 
 // Backup says when a machine makes backups, who can decrypt them, and where they go.
@@ -156,8 +158,11 @@ func (m *merger) checkBackup(c *Config) {
 	case !c.Cairn.Backup.HasTarget():
 	case c.EffectiveRole() == RoleWitness:
 		m.problem("a witness has nothing to back up; set this on servers and agents", "cairn", "backup")
-	case !c.hasBackupKeys():
+	case c.hasBackupKeys():
+	case m.changed:
 		m.problem(noBackupKey, "cairn", "backup")
+	default: // an earlier release may have counted a damaged key
+		m.warn(m.at("cairn", "backup"), noBackupKey)
 	}
 }
 
@@ -210,17 +215,13 @@ func recipient(v string) string {
 
 // isSSHRecipient reports whether v is an SSH public key, without options, that age can encrypt to.
 func isSSHRecipient(v string) bool {
-	const ed25519Length, rsa2048Length = 68, 372 // in base64
-	if !IsPublicKey(v) {
+	const rsa2048Length = 372 // in base64
+	line, err := sshkey.Normalize(v)
+	if err != nil {
 		return false
 	}
-	switch words := strings.Fields(v); words[0] {
-	case "ssh-ed25519":
-		return len(words[1]) == ed25519Length
-	case "ssh-rsa":
-		return len(words[1]) >= rsa2048Length
-	}
-	return false
+	words := strings.Fields(line)
+	return words[0] == "ssh-ed25519" || words[0] == "ssh-rsa" && len(words[1]) >= rsa2048Length
 }
 
 // isAgeRecipient reports whether v is an X25519 public key of age. It verifies the Bech32 checksum (BIP 173) itself, because init

@@ -44,7 +44,7 @@ func TestBadBackup(t *testing.T) {
 		"recipients: ['github:ana']":                                 "must be a public key",
 		"recipients: [" + strings.Replace(ageKey, "7", "8", 1) + "]": "copy it again",
 	} {
-		_, err := Parse("f", []byte("cairn: {backup: {"+backup+"}}"))
+		_, _, err := Merge([]Source{{Name: "f", Data: []byte("cairn: {backup: {" + backup + "}}")}})
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%s: %v; want %q and no secret", backup, err, want)
 		}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/cairn-os/cairn/pkg/usertext/yamltext"
 )
 
 // bad config files with all that is reported about them, one "line: path: problem" per line.
@@ -53,7 +55,7 @@ var bad = []struct{ name, text, want string }{
 	{"text in list of mappings", "write_files:\n- /etc/motd\n-\n", "2: write_files[0]: must be keys and values, not text\n3: write_files[1]: an empty entry; delete it"},
 	{"list in list", "run_cmd:\n- [sh, -c, a]\n", "2: run_cmd[0]: must be text, not a list"},
 	{"no value", "hostname:\ncairn: {labels: {a: }}\nrun_cmd: [~]\n", "1: hostname: no value; give one, or delete the key\n3: run_cmd[0]: an empty entry; delete it"},
-	{"bool", "cairn: {network: {interfaces: {eth0: {dhcp: yes}}}}\n", `1: cairn.network.interfaces.eth0.dhcp: must be true or false`},
+	{"bool", "cairn: {network: {interfaces: {eth0: {dhcp: maybe}}}}\n", `1: cairn.network.interfaces.eth0.dhcp: must be true or false`},
 	{"int", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 1.5e3}}}}\n", `1: cairn.network.interfaces.eth0.mtu: must be a whole number`},
 	{"int overflow", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 99999999999999999999}}}}\n", `1: cairn.network.interfaces.eth0.mtu: must be a whole number`},
 	{"octal int", "cairn: {network: {interfaces: {eth0: {dhcp: true, mtu: 01400}}}}\n", `1: cairn.network.interfaces.eth0.mtu: must be a whole number`},
@@ -62,15 +64,11 @@ var bad = []struct{ name, text, want string }{
 	{"hostname dash", "hostname: -a\n", `1: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123)`},
 	{"hostname newline", "hostname: \"a\\n\"\n", `1: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123)`},
 	{"zero byte", "run_cmd: [\"a\\0b\"]\n", "1: run_cmd[0]: must be text without a zero byte"},
-	{"ssh link", "ssh_authorized_keys: ['github:../x']\n", `1: ssh_authorized_keys[0]: must be a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
-	{"ssh key", "ssh_authorized_keys:\n- ssh-ed25519 AAAA\n", `2: ssh_authorized_keys[0]: must be a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
-	{"ssh key type", "ssh_authorized_keys:\n- " + strings.Replace(key, "ed25519", "rsa", 1) + "\n", `2: ssh_authorized_keys[0]: must be a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL`},
-	{"ssh private key", "ssh_authorized_keys:\n- |\n  -----BEGIN OPENSSH PRIVATE KEY-----\n  hunter2\n", "2: ssh_authorized_keys[0]: this looks like a private key; give the public one"},
 	{"file path", "write_files:\n- {path: etc/motd}\n- {path: /etc/../motd}\n- {path: /}\n- {content: a}\n",
 		"2: write_files[0].path: must be an absolute path without . and ..\n" +
 			"3: write_files[1].path: must be an absolute path without . and ..\n" +
 			"4: write_files[2].path: must be an absolute path without . and ..\n5: write_files[3]: needs a path"},
-	{"file permissions", "write_files:\n- {path: /a, permissions: rw-r--r--}\n- {path: /a, permissions: 0o644}\n- {path: /a, permissions: '0888'}\n",
+	{"file permissions", "write_files:\n- {path: /a, permissions: rw-r--r--}\n- {path: /a, permissions: 0x644}\n- {path: /a, permissions: '0888'}\n",
 		"2: write_files[0].permissions: must be octal digits such as 0644\n" +
 			"3: write_files[1].permissions: must be octal digits such as 0644\n4: write_files[2].permissions: must be octal digits such as 0644"},
 	{"file owner", "write_files:\n- {path: /a, owner: 'root:'}\n", `2: write_files[0].owner: must be user or user:group, by name or number`},
@@ -117,10 +115,11 @@ var bad = []struct{ name, text, want string }{
 	{"tab", "cairn:\n\ttoken: a\n", "2: indented with a tab; use spaces"},
 	{"syntax", "hostname: [a\nrun_cmd: b\n", "1: not YAML: did not find expected ',' or ']'"},
 	{"script", "#!/bin/sh\necho\n", "1: this is a script, not a cloud-config file; put it under run_cmd or write_files"},
-	{"binary junk", "\x7fELF\x02\x01\x01\x00\x00", "1: a zero byte: this is not a text file"},
-	{"junk below", "hostname: a\n\n\xff\xfe\x80", "3: byte 0xff is not UTF-8"},
-	{"latin-1", "hostname: a\n# Fl\xe4che\n", "2: byte 0xe4 is not UTF-8"},
-	{"UTF-16", "\xff\xfeh\x00o\x00", "1: this is UTF-16; save the file as UTF-8"},
+	{"binary junk", "\x7fELF\x02\x01\x01\x00\x00", "1: a zero byte: this is not a text file; save it as UTF-8"},
+	{"Windows-1252", "# Fl\xe4che\ncairn:\n  password: hunter2\xe4\n", "3: " + yamltext.NotUTF8},
+	{"Windows-1252 in a block", "run_cmd:\n- |\n  a\n  \xe4\n", "4: " + yamltext.NotUTF8},
+	{"tab below a value", "cairn:\n  role: server\n\n\ttoken: a\n", "4: indented with a tab; use spaces"},
+	{"Markdown", "```yaml\nhostname: a\n```\n", "1: ``` is Markdown, not YAML; delete the lines that begin with it"},
 	{"control", "hostname: a\x01b\n", "not YAML: control characters are not allowed"},
 }
 

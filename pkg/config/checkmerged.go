@@ -98,6 +98,9 @@ func (m *merger) checkRole(c *Config) {
 	}
 }
 
+// PlainConfigURL says why a config file is not fetched by http.
+const PlainConfigURL = "with http:// any device on the way can read the config file and replace it; use https://"
+
 func (m *merger) checkInstall(i Install) {
 	asksToInstall := i.Device != "" || i.Silent
 	hasOptions := i.Erase || i.PowerOff || i.ConfigURL != ""
@@ -112,8 +115,8 @@ func (m *merger) checkInstall(i Install) {
 		m.problem("with cluster the approval says how to install; remove the other keys", "cairn", "install")
 	case !i.Wanted() && hasOptions:
 		m.complain(m.at("cairn", "install"), "has no effect without device or silent")
-	case strings.HasPrefix(i.ConfigURL, "http://"):
-		m.warn(m.at("cairn", "install", "config_url"), "with http:// any device on the way can read the file and replace it; prefer https://")
+	case strings.HasPrefix(strings.ToLower(i.ConfigURL), "http://"):
+		m.refuseNew(m.at("cairn", "install", "config_url"), PlainConfigURL)
 	}
 }
 
@@ -226,6 +229,15 @@ func (m *merger) complain(at place, message string) {
 		m.warn(at, message)
 	} else {
 		m.refuse(at, message)
+	}
+}
+
+// refuseNew refuses what an earlier release accepted. In a source that the machine has run with it only warns.
+func (m *merger) refuseNew(at place, message string) {
+	if m.owners && !m.accepted[at.File] {
+		m.refuse(at, message)
+	} else {
+		m.warn(at, message)
 	}
 }
 

@@ -5,8 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 // objectCheck returns the check of the values of one mapping of type t against each other, or nil. It runs only if each
@@ -78,7 +81,10 @@ func checkFileObject(r *reader, n *yaml.Node, path string) {
 		err = errors.New(tooMuchContent)
 	}
 	if err == nil && f.Path == K3sRegistries {
-		_, err = parseRegistries("registries.yaml", data)
+		_, err = parseRegistries("registries.yaml", data, r.strict && !r.k3os)
+	}
+	if isCA := strings.HasPrefix(f.Path, LocalCACerts) && strings.HasSuffix(f.Path, ".crt"); err == nil && isCA && !pemtext.HasCertificate(pemtext.Decode(data)) {
+		r.refuseNew(n, join(path, "content"), "must be a certificate as PEM, or as DER with encoding: b64")
 	}
 	if err != nil {
 		at := n

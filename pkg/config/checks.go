@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/binary"
 	"encoding/pem"
 	"net"
 	"net/netip"
@@ -26,7 +24,7 @@ import (
 var checks = map[string]func(string) string{
 	"":            func(string) string { return "" },
 	"hostname":    hostname,
-	"sshKey":      sshKey,
+	"sshKey":      func(string) string { return "" }, // reader.sshKey checks what is no link
 	"command":     command,
 	"path":        filePath,
 	"encoding":    encoding,
@@ -212,35 +210,6 @@ func KeyURL(entry string) string {
 		return entry
 	}
 	return ""
-}
-
-func sshKey(v string) string {
-	if strings.Contains(v, "PRIVATE KEY") {
-		return "this looks like a private key; give the public one"
-	}
-	return unless(KeyURL(v) != "" || IsPublicKey(v), "must be a public key such as: ssh-ed25519 AAAA... comment; or github:NAME, gitlab:NAME or a URL")
-}
-
-// IsPublicKey reports whether v is a line of authorized_keys(5): options if any, the type, the key in base64, a comment if
-// any.
-func IsPublicKey(v string) bool {
-	words := strings.Fields(v)
-	at := slices.IndexFunc(words, func(w string) bool { return slices.Contains(keyTypes, w) })
-	if oneLine(strings.TrimSpace(v)) != "" || at < 0 || at+1 >= len(words) {
-		return false
-	}
-	blob, err := base64.StdEncoding.DecodeString(words[at+1])
-	if err != nil || len(blob) < 4 {
-		return false
-	}
-	// The blob starts with its own type, RFC 4253 section 6.6.
-	n := binary.BigEndian.Uint32(blob)
-	return uint64(n) < uint64(len(blob)-4) && string(blob[4:4+n]) == words[at]
-}
-
-var keyTypes = []string{
-	"ssh-ed25519", "ssh-rsa", "ecdsa-sha2-nistp256", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521",
-	"sk-ssh-ed25519@openssh.com", "sk-ecdsa-sha2-nistp256@openssh.com",
 }
 
 // labelKey wants a qualified name of Kubernetes, except those with which the kubelet does not start (its

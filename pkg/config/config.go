@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // Load reads the config file at path. All processes but init read the effective config file, which init has merged. If the
@@ -39,6 +41,7 @@ func (c *Config) Marshal() ([]byte, error) {
 	if err := root.Encode(c); err != nil {
 		return nil, fmt.Errorf("encode configuration: %w", err)
 	}
+	walk(&root, quotePasted)
 	// Blocks are easier to read than quoted lines, but some texts do not survive in one.
 	var again yaml.Node
 	if text, err := format(&root); err == nil && yaml.Unmarshal(text, &again) == nil && reflect.DeepEqual(*c, decode[Config](again.Content[0])) {
@@ -49,6 +52,7 @@ func (c *Config) Marshal() ([]byte, error) {
 
 func encode(root *yaml.Node) ([]byte, error) {
 	quoteLines(root)
+	walk(root, quotePasted)
 	return format(root)
 }
 
@@ -72,7 +76,14 @@ func quoteLines(n *yaml.Node) {
 	}
 }
 
-// ReadSource reads the file at path. It reads one byte more than MaxSize, so that Parse can refuse the config file.
+// quotePasted quotes a text that the reader takes only in quotes.
+func quotePasted(n *yaml.Node) {
+	if n.Kind == yaml.ScalarNode && n.Style == 0 && pasted(n.Value) != "" {
+		n.Style = yaml.DoubleQuotedStyle
+	}
+}
+
+// ReadSource reads and decodes the file at path. Of a larger file it returns one byte more than MaxSize, so that Parse refuses it.
 func ReadSource(path string) (Source, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -82,6 +93,9 @@ func ReadSource(path string) (Source, error) {
 	data, err := readUpTo(f, MaxSize+1)
 	if err != nil {
 		return Source{}, fmt.Errorf("read configuration %s: %w", path, err)
+	}
+	if len(data) <= MaxSize { // else the beginning of the file could pass for all of it
+		data = usertext.Decode(data)
 	}
 	return Source{Name: path, Data: data}, nil
 }

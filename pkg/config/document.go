@@ -7,9 +7,10 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/usertext/yamltext"
 )
 
 // Limits of a config file. maxDepth is twice the depth of our deepest key.
@@ -21,29 +22,36 @@ const (
 
 // document turns the text of a file into its root node: one mapping without aliases and tags, and within the limits.
 func document(file string, data []byte) (*yaml.Node, error) {
-	if p := checkText(data); p != nil {
+	if len(data) > MaxSize {
+		return nil, Problems{{File: file, Message: fmt.Sprintf("%d bytes; at most %d", len(data), MaxSize)}}
+	}
+	text := yamltext.New(data)
+	if p := checkText(text.Data); p != nil {
 		p.File = file
 		return nil, Problems{*p}
 	}
-	dec := yaml.NewDecoder(bytes.NewReader(data))
+	dec := yaml.NewDecoder(bytes.NewReader(text.Data))
 	var doc yaml.Node
 	switch err := dec.Decode(&doc); {
 	case errors.Is(err, io.EOF):
 		return nil, fmt.Errorf("%s: %w", file, ErrNoConfig)
 	case err != nil:
-		return nil, Problems{syntax(file, data, err)}
+		return nil, Problems{syntax(file, text.Data, err)}
 	}
 	// Report a wrong shape of this document before wrong syntax after it.
 	if p := checkShape(&doc); p != nil {
 		p.File = file
 		return nil, Problems{*p}
 	}
+	if line := text.LostLine(&doc); line > 0 {
+		return nil, Problems{{File: file, Line: line, Message: yamltext.NotUTF8}}
+	}
 	var second yaml.Node
 	switch err := dec.Decode(&second); {
 	case err == nil:
 		return nil, Problems{{File: file, Line: second.Line, Message: "a second document starts here; a config file holds only one"}}
 	case !errors.Is(err, io.EOF):
-		return nil, Problems{syntax(file, data, err)}
+		return nil, Problems{syntax(file, text.Data, err)}
 	}
 	root := doc.Content[0]
 	switch {
@@ -55,30 +63,15 @@ func document(file string, data []byte) (*yaml.Node, error) {
 	return root, nil
 }
 
-// checkText returns a problem if data is not text. Its time is linear to the size.
+// checkText returns a problem if data is a script, or no text.
 func checkText(data []byte) *Problem {
-	line := func(at int) int { return 1 + bytes.Count(data[:at], []byte("\n")) }
-	switch {
-	case len(data) > MaxSize:
-		return &Problem{Message: fmt.Sprintf("%d bytes; at most %d", len(data), MaxSize)}
-	case bytes.HasPrefix(data, []byte("#!")):
+	if bytes.HasPrefix(data, []byte("#!")) {
 		return &Problem{Line: 1, Message: "this is a script, not a cloud-config file; put it under run_cmd or write_files"}
-	case bytes.HasPrefix(data, []byte{0xff, 0xfe}), bytes.HasPrefix(data, []byte{0xfe, 0xff}):
-		return &Problem{Line: 1, Message: "this is UTF-16; save the file as UTF-8"}
 	}
-	if at := bytes.IndexByte(data, 0); at >= 0 {
-		return &Problem{Line: line(at), Message: "a zero byte: this is not a text file"}
+	if before, _, found := bytes.Cut(data, []byte{0}); found {
+		return &Problem{Line: 1 + bytes.Count(before, []byte("\n")), Message: "a zero byte: this is not a text file; save it as UTF-8"}
 	}
-	if utf8.Valid(data) {
-		return nil
-	}
-	for at := 0; ; {
-		r, n := utf8.DecodeRune(data[at:])
-		if r == utf8.RuneError && n <= 1 {
-			return &Problem{Line: line(at), Message: fmt.Sprintf("byte 0x%02x is not UTF-8", data[at])}
-		}
-		at += n
-	}
+	return nil
 }
 
 var yamlLine = compiled(`^yaml: (?:line (\d+): )?`)
@@ -92,15 +85,15 @@ func syntax(file string, data []byte, err error) Problem {
 		p.Line, _ = strconv.Atoi(m[1]) // 0 if there is no line
 		text = text[len(m[0]):]
 	}
-	switch {
+	switch line, fault := yamltext.Fault(data, err); {
 	case strings.HasPrefix(text, "unknown anchor"):
 		text = noAliases
 		p.Line = aliasLine(data, err)
 	case strings.Contains(text, "exceeded max depth"):
 		text = "nested too deeply"
 		p.Line = deepLine(data)
-	case tabIndented(data, p.Line):
-		text = "indented with a tab; use spaces"
+	case line > 0:
+		p.Line, text = line, fault
 	default:
 		text = "not YAML: " + text
 	}
@@ -119,16 +112,6 @@ func aliasLine(data []byte, err error) int {
 		return 0
 	}
 	return 1 + bytes.Count(before, []byte("\n"))
-}
-
-// tabIndented reports whether the indentation of a line contains a tab.
-func tabIndented(data []byte, line int) bool {
-	lines := bytes.SplitN(data, []byte("\n"), line+1)
-	if line < 1 || len(lines) < line {
-		return false
-	}
-	text := lines[line-1]
-	return bytes.IndexByte(text[:len(text)-len(bytes.TrimLeft(text, " \t"))], '\t') >= 0
 }
 
 // checkShape walks the whole tree without recursion, and refuses what no configuration needs.

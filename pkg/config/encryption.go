@@ -55,7 +55,7 @@ func (m *merger) checkEncryption(c Cairn) {
 	namesNoWay := given != nil && !c.Encryption.Wanted() && get(given, "tpm") == nil
 	switch {
 	case namesNoWay:
-		m.warn(m.at("cairn", "encryption"), "has neither tpm nor a Tang server, so the data stay in clear")
+		m.refuseNew(m.at("cairn", "encryption"), "has neither tpm nor a Tang server, so nothing is encrypted; add one, or delete this key")
 	case len(c.Encryption.Tang) > maxTangServers:
 		m.problem("must have at most 8 servers", "cairn", "encryption", "tang")
 	case c.Encryption.Wanted() && len(c.DataSources) > 0:

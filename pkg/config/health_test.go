@@ -24,7 +24,7 @@ var badHealth = []struct{ name, text, want string }{
 	{"support text outside the font", "cairn: {health: {support_text: Łódź}}", `1: cairn.health.support_text: the screen cannot show the character 'Ł'; use ASCII in its place`},
 	{"pods as text", "cairn: {health: {critical_pods: shop}}\n", "1: cairn.health.critical_pods: must be a list, not text"},
 	{"pods without namespace", "cairn:\n  health:\n    critical_pods:\n    - selector: app=till\n", "4: cairn.health.critical_pods[0]: needs a namespace"},
-	{"pods' namespace", "cairn: {health: {critical_pods: [{namespace: Shop}]}}\n", `1: cairn.health.critical_pods[0].namespace: must be the name of a namespace: at most 63 lower-case letters, digits and -`},
+	{"pods' namespace", "cairn: {health: {critical_pods: [{namespace: my_shop}]}}\n", `1: cairn.health.critical_pods[0].namespace: must be the name of a namespace: at most 63 lower-case letters, digits and -`},
 	{"pods' selector", "cairn: {health: {critical_pods: [{namespace: a, selector: 'a='}, {namespace: a, selector: 'a=b&c=d'}]}}\n", "1: cairn.health.critical_pods[1].selector: " + wantSelector + ``},
 	{"pods twice", "cairn:\n  health:\n    critical_pods:\n    - {namespace: a}\n    - {namespace: a, selector: ''}\n", "5: cairn.health.critical_pods[1]: these are given twice"},
 	{"probe without name", "cairn: {health: {probes: [{tcp: 'a:1'}]}}\n", "1: cairn.health.probes[0]: needs a name"},

@@ -170,7 +170,7 @@ func TestTranslations(t *testing.T) {
 
 // badK3OS are bad config files, in the form of bad, that passed the check once and then did not work.
 var badK3OS = []struct{ name, text, want string }{
-	{"all in one run", "hostname: A\ncairn:\n  role: agent\n  k3s_args: [--docker, --data-dir, /hunter2]\n  wifi_country: DE\n",
+	{"all in one run", "hostname: a_\ncairn:\n  role: agent\n  k3s_args: [--docker, --data-dir, /hunter2]\n  wifi_country: DE\n",
 		"1: hostname: must be at most 63 lower-case letters, digits and - . (RFC 1123)\n" +
 			"4: cairn.k3s_args[0]: --docker: Cairn has nothing that does this; remove it, or see `cairnctl help k3os`\n" +
 			"4: cairn.k3s_args[1]: --data-dir: Cairn has nothing that does this; remove it, or see `cairnctl help k3os`\n" +
@@ -203,9 +203,9 @@ func TestSalvage(t *testing.T) {
 		"no YAML":         {"hostname: [a\n" + keys + rest, reachable},
 		"tabs":            {keys + strings.ReplaceAll(rest, "  ", "\t"), reachable},
 		"second document": {"---\n" + rest + "---\n" + keys, reachable},
-		"UTF-16":          {"\xff\xfe" + strings.Join(strings.Split(keys+rest, ""), "\x00"), reachable},
+		"UTF-16":          {"\xff\xfe" + strings.Join(strings.Split("hostname: [a\n"+keys+rest, ""), "\x00") + "\x00", reachable},
 		"key by http":     {keys + "- http://a/keys\n" + rest, reachable},
-		"wrong uplink":    {keys + strings.Replace(rest, "{eth0", "{eth1: {dhcp: yes}, eth0", 1), strings.Replace(reachable, "{eth0", "{'*': {dhcp: true}, eth0", 1)},
+		"wrong uplink":    {keys + strings.Replace(rest, "{eth0", "{eth1: {dhcp: maybe}, eth0", 1), strings.Replace(reachable, "{eth0", "{'*': {dhcp: true}, eth0", 1)},
 		"wrong address":   {keys + strings.Replace(rest, "/24", "", 1), keys},
 	} {
 		got, _, err := Salvage([]Source{{Name: "f", Data: []byte(tt.text)}}).Reachable()

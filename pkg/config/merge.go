@@ -20,6 +20,8 @@ type Source struct {
 	Data []byte
 	// Params are the parameters of the kernel command line, instead of Data.
 	Params []cmdline.Param
+	// Accepted says that the machine has run with this source. What only a later release refuses is then a warning.
+	Accepted bool
 }
 
 // CommandLineName is the name of the kernel command line in problems.
@@ -93,6 +95,8 @@ type merger struct {
 	files     map[*yaml.Node]string // the source of each value in root; mappings that are merged have none
 	standsIn  map[*yaml.Node]string // for a value that translate has made: the path of what the owner wrote
 	k3os      map[string]bool       // sources with k3os: instead of cairn:
+	accepted  map[string]bool       // sources that are Accepted
+	changed   bool                  // a source is an owner's, and not Accepted
 	owners    bool                  // the sources are those of owners, not a machine's merged config file
 	k3sValues int                   // how many values the arguments of k3s had so far
 	problems  Problems
@@ -102,7 +106,7 @@ type merger struct {
 func newMerger() *merger {
 	return &merger{
 		root:  &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"},
-		files: map[*yaml.Node]string{}, standsIn: map[*yaml.Node]string{}, k3os: map[string]bool{},
+		files: map[*yaml.Node]string{}, standsIn: map[*yaml.Node]string{}, k3os: map[string]bool{}, accepted: map[string]bool{},
 	}
 }
 
@@ -118,14 +122,15 @@ func (m *merger) read(s Source) (err error) {
 	if at := index(root, "k3OS"); at >= 0 {
 		root.Content[at].Value = "k3os"
 	}
-	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil}
+	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil, strict: m.owners && !s.Accepted}
 	r.k3os = !r.cairn && get(root, "k3os") != nil
 	r.respell(root)
 	tree := r.object(root, reflect.TypeFor[Config](), "")
 	if s.Name == CommandLineName {
 		r.warnOfSecrets(tree)
 	}
-	m.k3os[s.Name] = r.k3os
+	m.changed = m.changed || r.strict && len(root.Content) > 0
+	m.k3os[s.Name], m.accepted[s.Name] = r.k3os, s.Accepted
 	m.problems, m.warnings = append(m.problems, r.problems...), append(m.warnings, r.warnings...)
 	m.merge(m.root, tree, field{typ: reflect.TypeFor[Config]()}, s.Name)
 	return nil

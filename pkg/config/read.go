@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -9,6 +10,8 @@ import (
 	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/config/sshkey"
 )
 
 // reader checks a config file against the Go types and normalizes it: canonical keys, lists where lists belong, and
@@ -18,6 +21,7 @@ type reader struct {
 	part     bool // it reads a part of a mapping: it checks values, but not against each other
 	cairn    bool // the config file has "cairn:"
 	k3os     bool // it has "k3os:" instead
+	strict   bool // an owner wrote it, and the machine has not run with it; see refuseNew
 	unpacked int  // bytes of write_files so far
 	problems Problems
 	warnings Problems
@@ -38,6 +42,17 @@ func (r *reader) complain(n *yaml.Node, path, message string) {
 	} else {
 		r.problem(n, path, message)
 	}
+}
+
+// refuseNew reports what an earlier release accepted: as a problem in a new config file, and as a warning in one that the machine or
+// k3OS has run with. It reports whether that is a problem.
+func (r *reader) refuseNew(n *yaml.Node, path, message string) bool {
+	if !r.strict || r.k3os {
+		r.warn(n, path, message)
+		return false
+	}
+	r.problem(n, path, message)
+	return true
 }
 
 // empty reports whether n is a key's missing value, or "".
@@ -207,19 +222,22 @@ func (r *reader) scalar(n *yaml.Node, f field, path string) *yaml.Node {
 			return nil
 		}
 		n = text(string(data), n.Line)
+		n.Style = yaml.DoubleQuotedStyle // it is exact
 	}
 	out := &yaml.Node{Kind: yaml.ScalarNode, Line: n.Line, Value: n.Value}
 	var message string
+	var ok bool
 	switch f.typ.Kind() {
 	case reflect.String:
 		out.Tag = "!!str"
-		message = "must be text without a zero byte"
-		if !strings.Contains(n.Value, "\x00") {
-			message = checks[f.check](n.Value)
+		if strings.Contains(n.Value, "\x00") {
+			message = "must be text without a zero byte"
+		} else if out.Value, ok = r.text(n, f.check, path); !ok {
+			return nil
 		}
 	case reflect.Bool:
 		out.Tag = "!!bool"
-		if n.Value != "true" && n.Value != "false" {
+		if out.Value = boolean(n.Value); out.Value == "" {
 			message = "must be true or false"
 		}
 	case reflect.Int:
@@ -232,12 +250,45 @@ func (r *reader) scalar(n *yaml.Node, f field, path string) *yaml.Node {
 	if message == "" {
 		return out
 	}
-	if f.check == "sshKey" {
-		r.complain(n, path, message)
-	} else {
+	r.problem(n, path, message)
+	return nil
+}
+
+// text returns the normal form of the text n, and whether that can be used.
+func (r *reader) text(n *yaml.Node, check, path string) (string, bool) {
+	if message := ambiguity(n, check); message != "" && r.refuseNew(n, path, message) {
+		return "", false
+	}
+	if check == "sshKey" && KeyURL(n.Value) == "" {
+		return r.sshKey(n, path)
+	}
+	value := normalForm(check, n.Value)
+	switch message := checks[check](value); {
+	case message == "":
+		return value, true
+	case check == "recipient" && strings.HasPrefix(value, "ssh-"): // earlier releases did not parse the whole key
+		r.refuseNew(n, path, message)
+	default:
 		r.problem(n, path, message)
 	}
-	return nil
+	return "", false
+}
+
+// sshKey returns the line of authorized_keys for n, and whether there is one. A key that lets nobody in must not cost a running machine
+// its other keys.
+func (r *reader) sshKey(n *yaml.Node, path string) (string, bool) {
+	line, err := sshkey.Normalize(n.Value)
+	if err == nil {
+		return line, true
+	}
+	message := err.Error()
+	if errors.Is(err, sshkey.ErrNoKey) {
+		message += "; or github:NAME, gitlab:NAME or a URL"
+	}
+	if line == "" && (!r.strict || r.k3os) {
+		message = "ignored: " + message
+	}
+	return line, !r.refuseNew(n, path, message) && line != ""
 }
 
 // number matches what YAML also reads as a decimal number: no leading zero, no plus sign.

@@ -126,15 +126,15 @@ func checkRegistriesObject(r *reader, n *yaml.Node, path string) {
 	}
 }
 
-// parseRegistries reads k3s's registries.yaml.
-func parseRegistries(name string, data []byte) (all Registries, err error) {
+// parseRegistries reads k3s's registries.yaml. strict is that of reader.
+func parseRegistries(name string, data []byte, strict bool) (all Registries, err error) {
 	root, err := document(name, data)
 	if errors.Is(err, ErrNoConfig) {
 		return all, nil
 	} else if err != nil {
 		return all, err
 	}
-	r := &reader{file: name}
+	r := &reader{file: name, strict: strict}
 	tree := r.object(root, reflect.TypeFor[Registries](), "")
 	if len(r.problems) > 0 {
 		return all, r.problems
@@ -150,7 +150,7 @@ func (r Registries) WithFile(path string) (Registries, error) {
 	}
 	var file Registries
 	if err == nil {
-		file, err = parseRegistries(path, source.Data)
+		file, err = parseRegistries(path, source.Data, false)
 	}
 	if err != nil {
 		return r, fmt.Errorf("registries: %w", err)

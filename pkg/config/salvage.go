@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+
+	"github.com/cairn-os/cairn/pkg/usertext/yamltext"
 )
 
 // Salvage returns the values of sources that are right by themselves. Of a source that is no YAML it reads each key of the
@@ -29,12 +31,12 @@ func Salvage(sources []Source) *Config {
 	return c
 }
 
-// topLevel cuts a config file before each key of the top level. It undoes what editors do to YAML: UTF-16 and tabs.
+// topLevel cuts a config file before each key of the top level. It takes a tab for two spaces.
 func topLevel(data []byte) (parts [][]byte) {
-	data = bytes.ReplaceAll(bytes.ToValidUTF8(bytes.ReplaceAll(data, []byte{0}, nil), nil), []byte("\t"), []byte("  "))
+	data = bytes.ReplaceAll(yamltext.New(data).Data, []byte("\t"), []byte("  "))
 	const most = 100 // more than a config file has keys
 	for line := range bytes.Lines(data) {
-		if len(parts) == 0 || !bytes.ContainsAny(line[:1], " -#\r\n") || bytes.HasPrefix(line, []byte("---")) {
+		if len(parts) == 0 || !bytes.ContainsAny(line[:1], " -#\n") || bytes.HasPrefix(line, []byte("---")) {
 			if len(parts) == most {
 				break
 			}

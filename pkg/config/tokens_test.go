@@ -67,8 +67,6 @@ func TestWarnings(t *testing.T) {
 		want                 []string // how each one begins
 	}{
 		{"none", "cairn: {token: 1234567890123456}\n", "hostname=a", nil},
-		{"encryption by nothing", "cairn: {encryption: {tang: []}}\n", "", []string{"seed:1: cairn.encryption: has neither tpm nor a Tang server"}},
-		{"empty encryption", "cairn:\n  encryption: {}\n", "", []string{"seed:2: cairn.encryption: has neither tpm nor a Tang server"}},
 		{"no encryption", "cairn: {encryption: {tpm: false}}\n", "", nil},
 		{"agent publishes", "cairn:\n  server_url: https://a\n  token: '" + pin + "::node:hunter2'\n  labels:\n    " + PublishLabel + ": 'true'\n", "",
 			[]string{"seed:5: cairn.labels." + PublishLabel + ": an agent may not"}},

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // translate replaces what the merged tree says to k3s, connman and the shell by the keys that it stands for. No other code
@@ -25,7 +27,7 @@ func (m *merger) translate() {
 		case f.Path == k3sConfig || dir == k3sConfig+".d" && isYAML:
 			args = append(args, m.k3sFile(at, path.Base(f.Path), data)...)
 		case dir == connmanDir && path.Ext(f.Path) == ".config":
-			network.file(at, string(data))
+			network.file(at, string(usertext.Decode(data)))
 		case path.Dir(dir) == connmanDir && path.Base(f.Path) == "settings":
 			m.refuse(at, "connman's saved services are not read; write this interface as cairn.network, see `cairnctl help network`")
 		case f.Encoding == "" && strings.HasPrefix(f.Content, "#!"):

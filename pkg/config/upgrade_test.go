@@ -34,7 +34,7 @@ var badUpgrade = []struct{ name, text, want string }{
 	{"rate", "cairn: {upgrade: {rate_limit: 500}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + ``},
 	{"rate 0", "cairn: {upgrade: {rate_limit: 0kB}}\n", "1: cairn.upgrade.rate_limit: " + wantRate + ``},
 	{"window empty day", "cairn: {upgrade: {window: {days: [], start: 25:00, duration: 3h}}}\n", `1: cairn.upgrade.window.start: must be a time of day such as 02:00`},
-	{"window day", "cairn: {upgrade: {window: {days: [monday], start: 02:00, duration: 3h}}}\n", `1: cairn.upgrade.window.days[0]: must be mon, tue, wed, thu, fri, sat or sun`},
+	{"window day", "cairn: {upgrade: {window: {days: [montag], start: 02:00, duration: 3h}}}\n", `1: cairn.upgrade.window.days[0]: must be mon, tue, wed, thu, fri, sat or sun`},
 	{"window days", "cairn: {upgrade: {window: {days: [mon, mon], start: 02:00, duration: 3h}}}\n", "1: cairn.upgrade.window.days[1]: mon is given twice"},
 	{"window without duration", "cairn:\n  upgrade:\n    window: {days: [mon], start: '02:00'}\n", "3: cairn.upgrade.window: needs start, the time of day, and duration; days may be left out"},
 	{"window too long", "cairn: {upgrade: {window: {start: 02:00, duration: 25h}}}\n", `1: cairn.upgrade.window.duration: must be a time such as 3h, at least 10m and at most 24h`},

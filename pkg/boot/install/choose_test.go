@@ -47,18 +47,28 @@ func TestOnlyErasingIsDescribedSo(t *testing.T) {
 }
 
 func TestReadConfig(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	plain := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request by http") }))
+	defer plain.Close()
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/moved" {
+			http.Redirect(w, r, plain.URL+"?token=planted", http.StatusFound)
+			return
+		}
 		if r.URL.Path != "/till.yaml" {
 			w.WriteHeader(http.StatusNotFound)
 		}
 		fmt.Fprint(w, "hostname: far\n")
 	}))
 	defer server.Close()
+	before := http.DefaultTransport
+	http.DefaultTransport = server.Client().Transport
+	defer func() { http.DefaultTransport = before }()
 	file := t.TempDir() + "/till.yaml"
 	must(t, os.WriteFile(file, []byte("hostname: near\n"), 0o600))
 	for from, want := range map[string]string{
 		file: "hostname: near", file + ".absent": "no such file", "github:octocat": "- github:octocat",
 		server.URL + "/till.yaml": "hostname: far", server.URL + "/other?token=planted": "answers 404",
+		plain.URL + "/till.yaml": "use https://", server.URL + "/moved": "use https://",
 	} {
 		data, err := ReadConfig(t.Context(), from)
 		if got := fmt.Sprint(string(data), err); !strings.Contains(got, want) || strings.Contains(got, "planted") {

@@ -30,7 +30,10 @@ func fetchDocument(ctx context.Context, url string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	response, err := (&http.Client{Timeout: time.Minute}).Do(request)
+	if err := refuseHTTP(request, nil); err != nil {
+		return nil, err
+	}
+	response, err := (&http.Client{Timeout: time.Minute, CheckRedirect: refuseHTTP}).Do(request)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", request.URL.Host, errors.Unwrap(err)) // without the URL, which may hold a secret
 	}
@@ -39,4 +42,16 @@ func fetchDocument(ctx context.Context, url string) ([]byte, error) {
 		return nil, fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
 	}
 	return io.ReadAll(io.LimitReader(response.Body, config.MaxSize+1)) // the check refuses the one byte more
+}
+
+// refuseHTTP is the CheckRedirect of a client that fetches a config file, which makes its author root.
+func refuseHTTP(request *http.Request, via []*http.Request) error {
+	const mostRedirects = 10 // as the default client
+	switch {
+	case request.URL.Scheme == "http":
+		return errors.New(config.PlainConfigURL)
+	case len(via) >= mostRedirects:
+		return errors.New("too many redirects")
+	}
+	return nil
 }

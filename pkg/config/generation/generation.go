@@ -13,11 +13,11 @@
 package generation
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -29,6 +29,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // Dir is the machine's folder of generations.
@@ -177,13 +178,31 @@ func (s Store) write(number int, sources []config.Source, now time.Time) error {
 }
 
 func equal(a, b config.Source) bool {
-	return a.Name == b.Name && bytes.Equal(a.Data, b.Data) && slices.Equal(a.Params, b.Params)
+	return a.Name == b.Name && textOf(a) == textOf(b) && slices.Equal(a.Params, b.Params)
+}
+
+// textOf returns a config file as JSON can hold it. Only its comments may have bytes that are not UTF-8.
+func textOf(s config.Source) string {
+	return strings.ToValidUTF8(string(usertext.Decode(s.Data)), "\ufffd")
+}
+
+// MarkAccepted sets Accepted in those of sources that a generation in dir has, under any name.
+func MarkAccepted(dir string, sources []config.Source) {
+	all, _ := Store{Dir: dir, Schema: math.MaxInt}.List() // what cannot be read counts as new
+	for _, g := range all {
+		for _, kept := range g.Sources {
+			for i, s := range sources {
+				kept.Name = s.Name
+				sources[i].Accepted = s.Accepted || equal(kept, s)
+			}
+		}
+	}
 }
 
 func (s Store) encode(sources []config.Source, now time.Time) ([]byte, error) {
 	list := []source{}
 	for _, c := range sources {
-		list = append(list, source{c.Name, string(c.Data), c.Params})
+		list = append(list, source{c.Name, textOf(c), c.Params})
 	}
 	text, err := json.Marshal(list)
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 // WriteFiles writes files below root in their order and makes missing directories (0755). It looks owners up in
@@ -245,7 +246,12 @@ func CACerts(root string, certificates []string) error {
 	files, _ := filepath.Glob(filepath.Join(root, config.LocalCACerts, "*.crt")) // the pattern is right
 	for _, file := range files {
 		data, unread := os.ReadFile(file)
-		certificates, err = append(slices.Clip(certificates), string(data)), errors.Join(err, unread)
+		if data = pemtext.Decode(data); unread == nil && !pemtext.HasCertificate(data) {
+			unread = fmt.Errorf("%s is not trusted: it holds no certificate as PEM or DER", file)
+		}
+		if err = errors.Join(err, unread); unread == nil {
+			certificates = append(slices.Clip(certificates), string(data))
+		}
 	}
 	text, _, _ := strings.Cut(string(old), mark)
 	if len(certificates) > 0 {

@@ -2,9 +2,11 @@ package provision
 
 import (
 	"context"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -230,6 +232,26 @@ func TestCAs(t *testing.T) {
 		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), func(l string) bool { return l == "" || l[0] == '#' })
 		if want := append([]string{"public"}, own...); err != nil || !slices.Equal(lines, want) {
 			t.Errorf("CACerts(%v) leaves %q, %v", own, text, err)
+		}
+	}
+}
+
+func TestCAFiles(t *testing.T) {
+	server := httptest.NewTLSServer(nil)
+	server.Close()
+	der := server.Certificate().Raw
+	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	for file, trusted := range map[string]bool{text: true, "\ufeff" + text: true, string(der): true, "<html>": false} {
+		root := t.TempDir()
+		for path, content := range map[string]string{config.TrustBundle: "", config.LocalCACerts + "shop.crt": file} {
+			if err := os.MkdirAll(filepath.Dir(root+path), 0o755); err != nil {
+				t.Fatal(err)
+			}
+			put(t, root+path, content)
+		}
+		err := CACerts(root, nil)
+		if bundle := read(t, root, config.TrustBundle); (err == nil) != trusted || strings.Contains(bundle, "\n"+text) != trusted {
+			t.Errorf("CACerts() with %.20q = %v, and the bundle is %q; want it trusted: %v", file, err, bundle, trusted)
 		}
 	}
 }

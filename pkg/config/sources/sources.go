@@ -13,6 +13,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/config/generation"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
@@ -76,6 +77,7 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 	if s, err := config.ReadSource(filepath.Join(root, Trial)); err == nil {
 		all = WithOwners(all, root, s)
 	}
+	generation.MarkAccepted(filepath.Join(root, generation.Dir), all)
 	for i, s := range all {
 		if text, err := os.ReadFile(substituteOf(root, s.Data)); err == nil {
 			all[i].Data = text

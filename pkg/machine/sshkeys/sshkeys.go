@@ -2,6 +2,7 @@
 package sshkeys
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -15,8 +16,10 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/provision"
+	"github.com/cairn-os/cairn/pkg/config/sshkey"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 const (
@@ -64,7 +67,7 @@ func (f Fetcher) update(ctx context.Context) error {
 			continue
 		}
 		name := fmt.Sprintf("ssh_authorized_keys[%d]", i) // the link may hold a secret
-		keys, err := f.fetch(ctx, link)
+		keys, skipped, err := f.fetch(ctx, link)
 		if errors.Is(err, errGone) { // it may come back, so it still counts as a failure
 			errs, err = append(errs, fmt.Errorf("%s: %w", name, err)), nil
 		}
@@ -72,6 +75,9 @@ func (f Fetcher) update(ctx context.Context) error {
 		if kept, missing := os.ReadFile(path); err == nil && (missing != nil || string(kept) != keys) {
 			if err = errors.Join(atomicfile.Write(path, []byte(keys), 0o600), provision.SSHKeys(f.Root, f.Entries)); err == nil {
 				f.Say(fmt.Sprintf("%s: keys fetched: %d", name, strings.Count(keys, "\n")))
+				if skipped != nil {
+					f.Say(fmt.Sprintf("%s: %v", name, skipped))
+				}
 			}
 		}
 		if err != nil {
@@ -81,39 +87,51 @@ func (f Fetcher) update(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// fetch returns the keys at link, one a line.
-func (f Fetcher) fetch(ctx context.Context, link string) (string, error) {
+// fetch returns what keysIn finds at link.
+func (f Fetcher) fetch(ctx context.Context, link string) (keys string, skipped, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, link, nil)
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
 	response, err := (&http.Client{Transport: f.transport, Timeout: time.Minute}).Do(request)
 	if err != nil {
-		return "", fmt.Errorf("%s cannot be reached: %w", request.URL.Host, cause(err))
+		return "", nil, fmt.Errorf("%s cannot be reached: %w", request.URL.Host, cause(err))
 	}
 	defer response.Body.Close()
 	switch {
 	case response.StatusCode == http.StatusNotFound, response.StatusCode == http.StatusGone:
-		return "", fmt.Errorf("%s answers %s: %w", request.URL.Host, response.Status, errGone)
+		return "", nil, fmt.Errorf("%s answers %s: %w", request.URL.Host, response.Status, errGone)
 	case response.StatusCode != http.StatusOK:
-		return "", fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
+		return "", nil, fmt.Errorf("%s answers %s", request.URL.Host, response.Status)
 	case request.URL.Scheme == "https" && response.Request.URL.Scheme != "https":
-		return "", fmt.Errorf("%s redirects to a URL without https", request.URL.Host)
+		return "", nil, fmt.Errorf("%s redirects to a URL without https", request.URL.Host)
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(nil, response.Body, maxSize))
 	if err != nil {
-		return "", err
+		return "", nil, err
 	}
-	var keys strings.Builder
-	for line := range strings.Lines(string(body)) {
-		if line = strings.TrimSpace(line); config.IsPublicKey(line) && line[0] != '#' {
-			keys.WriteString(withComment(line, request.URL) + "\n")
+	return keysIn(usertext.Decode(body), request.URL)
+}
+
+// keysIn returns the keys in a file from a URL that let somebody in, one a line. skipped says why another key does not.
+func keysIn(text []byte, from *url.URL) (keys string, skipped, err error) {
+	number := 0
+	for line := range strings.Lines(string(text)) {
+		if number++; strings.HasPrefix(strings.TrimSpace(line), "#") {
+			continue
+		}
+		key, err := sshkey.Normalize(line)
+		if key != "" {
+			keys += withComment(key, from) + "\n"
+		}
+		if err != nil && !errors.Is(err, sshkey.ErrNoKey) && skipped == nil {
+			skipped = fmt.Errorf("line %d is skipped: %w", number, err)
 		}
 	}
-	if keys.Len() == 0 && strings.TrimSpace(string(body)) != "" { // the page of a captive portal, say
-		return "", fmt.Errorf("%s answers with something that has no public key", request.URL.Host)
+	if keys == "" && skipped == nil && len(bytes.TrimSpace(text)) > 0 { // the page of a captive portal, say
+		return "", nil, fmt.Errorf("%s answers with something that has no public key", from.Host)
 	}
-	return keys.String(), nil
+	return keys, skipped, nil
 }
 
 // withComment adds NAME@HOST to a key from HOST/NAME.keys, where GitHub and GitLab serve keys without a comment. The audit log names an

@@ -61,6 +61,7 @@ func TestFetcher(t *testing.T) {
 		for _, step := range []struct{ answer, want string }{
 			{key + "a", key + "own\n" + key + "a\n"},
 			{key, key + "own\n" + key + "ana@github.com\n"}, // as GitHub serves it
+			{"\ufeff" + strings.Replace(key, " ", "\t", 1) + "a\rfrom=\"a\" " + key + "b\r" + key[:60], key + "own\n" + key + "a\n"},
 			{"deleted", key + "own\n"},
 		} {
 			github.Store(step.answer)
