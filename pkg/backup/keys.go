@@ -4,11 +4,15 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"filippo.io/age"
 	"filippo.io/age/agessh"
 	"golang.org/x/crypto/ssh"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 const (
@@ -76,30 +80,60 @@ type Identities []age.Identity
 // ParseIdentities reads a key file: age identities, an SSH private key, or else a passphrase on one line. unlock is asked for the
 // passphrase of an encrypted SSH key.
 func ParseIdentities(data []byte, unlock func() (string, error)) (Identities, error) {
+	text := usertext.Decode(data)
 	switch {
-	case bytes.Contains(data, []byte("AGE-SECRET-KEY-")):
-		return age.ParseIdentities(bytes.NewReader(data))
-	case bytes.Contains(data, []byte("PRIVATE KEY-----")):
-		return sshIdentity(data, unlock)
+	case bytes.Contains(text, []byte("AGE-SECRET-KEY-")):
+		return age.ParseIdentities(bytes.NewReader(trimLines(text)))
+	case bytes.Contains(text, []byte("PRIVATE KEY-----")):
+		return sshIdentity(trimLines(text), unlock)
 	}
-	passphrase, err := ParsePassphrase(data)
+	line, err := onlyLine(text)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := parseRecipient(passphrase); err == nil {
+	if _, err := parseRecipient(line); err == nil {
 		return nil, errors.New("this is a public key; a backup is decrypted with the private key")
 	}
-	return PassphraseIdentity(func() (string, error) { return passphrase, nil }), nil
+	// Earlier releases encrypted to the bytes of the file, with UTF-16 and white space as they were.
+	raw := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n")
+	var ids Identities
+	for _, passphrase := range slices.Compact([]string{strings.TrimSpace(line), line, raw}) {
+		ids = append(ids, lazyPassphrase(func() (string, error) { return passphrase, nil }))
+	}
+	return ids, nil
 }
 
-// ParsePassphrase returns the only line of a file, without its line break.
+// trimLines removes the white space around each line, which keys get when they are copied from a mail or a password manager.
+func trimLines(text []byte) (trimmed []byte) {
+	for line := range bytes.Lines(text) {
+		trimmed = append(append(trimmed, bytes.TrimSpace(line)...), '\n')
+	}
+	return trimmed
+}
+
+// ParsePassphrase returns the passphrase in a file, to encrypt to. It refuses one that nobody would type as it stands there.
 func ParsePassphrase(data []byte) (string, error) {
-	const byteOrderMark = "\uFEFF" // of editors on Windows
-	line := strings.TrimRight(strings.TrimPrefix(string(data), byteOrderMark), "\r\n")
+	line, err := onlyLine(usertext.Decode(data))
 	switch {
-	case line == "":
+	case err != nil:
+		return "", err
+	case !utf8.ValidString(line) || strings.ContainsAny(line, "\x00\ufffd"):
+		return "", errors.New("the passphrase has a character that is not UTF-8; save the file as UTF-8")
+	case strings.TrimSpace(line) != line:
+		return "", errors.New("the passphrase begins or ends with white space, which nobody would type; remove it")
+	case strings.ContainsRune(line, '\u00a0'):
+		return "", errors.New("the passphrase has a no-break space, which nobody would type; type the passphrase again")
+	}
+	return line, nil
+}
+
+// onlyLine returns the only line of text, without its line break.
+func onlyLine(text []byte) (string, error) {
+	line := strings.Trim(string(text), "\n")
+	switch {
+	case strings.TrimSpace(line) == "":
 		return "", errors.New("the file is empty")
-	case strings.ContainsAny(line, "\r\n"):
+	case strings.Contains(line, "\n"):
 		return "", errors.New("the file has several lines; a passphrase is one line")
 	}
 	return line, nil

@@ -20,6 +20,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // Errors of Open and Unpack.
@@ -29,6 +30,8 @@ var (
 		"Only a server of its own cluster can use it, with `cairnctl store restore`")
 	ErrWrongKey = errors.New("the key or passphrase does not decrypt this backup")
 	ErrDamaged  = errors.New("the backup is damaged or cut short")
+	// errSavedAsText cannot be undone: the bytes that were no characters are lost.
+	errSavedAsText = fmt.Errorf("%w: it was saved as text, as PowerShell's > does; make it again with --output-file, and copy it as a file", ErrDamaged)
 )
 
 // Limits of the entries that Open keeps in memory, in bytes. A few bytes of zstd unpack to any size.
@@ -89,7 +92,10 @@ func decrypt(r io.Reader, ids Identities) (io.Reader, error) {
 		return in, nil
 	case bytes.HasPrefix(head[boltMagicAt:], []byte("\xed\xda\x0c\xed")):
 		return nil, ErrSnapshot
-	case !bytes.HasPrefix(head, []byte("age-encryption.org/")):
+	case bytes.HasPrefix(head, []byte("age-encryption.org/")):
+	case bytes.HasPrefix(usertext.Decode(head), []byte("age-encr")):
+		return nil, errSavedAsText
+	default:
 		return nil, ErrNotBackup
 	}
 	plain, err := age.Decrypt(in, ids...)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 const (
@@ -63,8 +64,8 @@ func trustedCAs(c *config.Config) (*x509.CertPool, error) {
 	if at := slices.IndexFunc(c.WriteFiles, func(f config.File) bool { return f.Path == path }); err != nil && at >= 0 {
 		data, err = c.WriteFiles[at].Data()
 	}
-	if err == nil && !pool.AppendCertsFromPEM(data) {
-		err = errors.New(path + " holds no certificate as PEM")
+	if err == nil && !pool.AppendCertsFromPEM(pemtext.Decode(data)) {
+		err = errors.New(path + " holds no certificate as PEM or DER")
 	}
 	return pool, err
 }

@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
@@ -180,7 +181,7 @@ func (f *keyFlags) read(cmd *cobra.Command) (backup.Keys, error) {
 		if err != nil {
 			return keys, err
 		}
-		for line := range strings.Lines(string(data)) {
+		for line := range strings.Lines(string(usertext.Decode(data))) {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 				keys.Recipients = append(keys.Recipients, line)
 			}
