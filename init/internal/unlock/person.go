@@ -48,8 +48,11 @@ func (u Unlocker) readTerminal(ctx context.Context, path string, offers chan<- o
 		keys := encryption.FindRecoveryKeys(typed)
 		if len(keys) == 0 {
 			u.Log.Print("that is not a recovery key: it has eight groups of five digits")
-		} else if !send(ctx, offers, offer{keys[0], "the typed key"}) {
-			break
+		}
+		for _, key := range keys {
+			if !send(ctx, offers, offer{key, "the typed key"}) {
+				return nil
+			}
 		}
 	}
 	return nil

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"unicode/utf16"
 
@@ -284,9 +285,12 @@ func TestFindRecoveryKeys(t *testing.T) {
 		"0123456789012345678901234567890123456789":                                     {key},
 		"01234 56789 01234 56789  01234 56789 01234 56789":                             {key},
 		`{"hostname": "till-07", "recovery_key": "` + key + `"}` + "\ntill-08: " + key: {key, key},
-		"\xff\xfe" + string(bytes.Join(bytes.Split([]byte(key), nil), []byte{0})):      {key},
-		key[1:]:   nil,
-		key + "0": nil,
+		strings.ReplaceAll(key, "-", "\u2013"):                                         {key},
+		strings.ReplaceAll(key, "-", "\u00a0"):                                         {key},
+		"till 10421 " + key:                                                            {"10421-" + key[:len(key)-6], key},
+		key + " 10421":                                                                 {key, key[6:] + "-10421"},
+		key[1:]:                                                                        nil,
+		key + "0":                                                                      nil,
 	} {
 		if diff := cmp.Diff(want, FindRecoveryKeys(text)); diff != "" {
 			t.Errorf("FindRecoveryKeys(%q): %s", text, diff)
@@ -294,5 +298,16 @@ func TestFindRecoveryKeys(t *testing.T) {
 	}
 	if made := NewState().RecoveryKey; !slices.Equal(FindRecoveryKeys(made), []string{made}) {
 		t.Errorf("a new recovery key is spelt %q", made)
+	}
+}
+
+func TestRecoveryKeyInUTF16(t *testing.T) {
+	const key = "01234-56789-01234-56789-01234-56789-01234-56789"
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/"+RecoveryFile, []byte("\xff\xfe"+strings.Join(strings.Split(key, ""), "\x00")+"\x00"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := RecoveryKeysIn(dir); err != nil || !slices.Equal(got, []string{key}) {
+		t.Errorf("RecoveryKeysIn() = %q, %v; want the key", got, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // RecoveryFile is the file at the top of a USB drive that holds recovery keys. Any name that matches RecoveryFiles counts, so
@@ -42,14 +43,21 @@ func NoteFetched(dir string) error {
 	return atomicfile.Write(filepath.Join(dir, fetchedFile), nil, 0o600)
 }
 
-var recoveryKey = regexp.MustCompile(`\b\d{5}(?:[- ]*\d{5}){7}\b`)
+// groupRun matches eight or more groups of five digits on one line.
+var groupRun = regexp.MustCompile(`\b\d{5}(?:[\p{Pd}\pZ\t]*\d{5}){7,}\b`)
 
-// FindRecoveryKeys returns the recovery keys in a text, spelt as the passphrase of the LUKS2 key slot: eight groups of five
-// digits, with hyphens. The text may have spaces or nothing between the groups, and may be UTF-16, as PowerShell writes it.
-func FindRecoveryKeys(text string) []string {
-	keys := recoveryKey.FindAllString(strings.ReplaceAll(text, "\x00", ""), -1)
-	for i, key := range keys {
-		keys[i] = inGroups(strings.NewReplacer("-", "", " ", "").Replace(key))
+// mostWindows limits the keys that one run of groups yields, because each costs an attempt to unlock.
+const mostWindows = 9
+
+// FindRecoveryKeys returns what may be a recovery key in a text, spelt as the passphrase of the LUKS2 key slot: eight groups of five
+// digits, with hyphens. The text may have spaces or nothing between the groups. Where a number such as the shop's stands next to a key,
+// it returns each eight groups in a row.
+func FindRecoveryKeys(text string) (keys []string) {
+	for _, run := range groupRun.FindAllString(text, -1) {
+		digits := strings.Join(strings.FieldsFunc(run, func(r rune) bool { return r < '0' || r > '9' }), "")
+		for i := 0; i < mostWindows && 5*i+recoveryDigits <= len(digits); i++ {
+			keys = append(keys, inGroups(digits[5*i:][:recoveryDigits]))
+		}
 	}
 	return keys
 }
@@ -70,7 +78,7 @@ func RecoveryKeysIn(dir string) (keys []string, err error) {
 			continue
 		}
 		text, _ := readStart(filepath.Join(dir, e.Name())) // then it has no key
-		found := FindRecoveryKeys(string(text))
+		found := FindRecoveryKeys(string(usertext.Decode(text)))
 		if len(found) == 0 {
 			err = errors.Join(err, fmt.Errorf("%q holds no recovery key of eight groups of five digits", e.Name()))
 		}
