@@ -8,13 +8,15 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	yamlv3 "go.yaml.in/yaml/v3"
-	"golang.org/x/text/encoding/unicode"
-	"golang.org/x/text/transform"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	utiljson "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/apimachinery/pkg/util/yaml"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
+	"github.com/cairn-os/cairn/pkg/usertext/yamltext"
 )
 
 // Limits of a manifest. The largest that projects publish, with all their CustomResourceDefinitions, have about 6 MiB.
@@ -36,16 +38,16 @@ var (
 // parse returns the objects of YAML or JSON documents, and the items of those that are a list. If one document is wrong, it returns none.
 // It takes what `kubectl apply` takes: UTF-16, JSON objects in a row, and a key that is given twice inside an object, of which
 // the last counts. Its time and memory are linear to the size.
-func parse(text []byte) ([]*unstructured.Unstructured, error) {
-	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), text)
-	if err != nil {
-		return nil, refusal("it is not valid UTF-16")
-	}
+func parse(data []byte) (_ []*unstructured.Unstructured, err error) {
 	var p parser
-	if isJSON(text) {
+	switch text := usertext.Decode(data); {
+	case !isJSON(text):
+		p.yaml = yamltext.New(text)
+		err = p.readYAML()
+	case utf8.Valid(text):
 		err = p.readJSON(text)
-	} else {
-		err = p.readYAML(text)
+	default:
+		return nil, refusal(yamltext.NotUTF8)
 	}
 	if err != nil {
 		return nil, about(err, "document %d", p.documents+1)
@@ -55,6 +57,7 @@ func parse(text []byte) ([]*unstructured.Unstructured, error) {
 
 // parser collects the objects of one manifest.
 type parser struct {
+	yaml      yamltext.Text
 	objects   []*unstructured.Unstructured
 	documents int // that it has read
 	expanded  int // bytes of their text, with aliases written out
@@ -99,10 +102,8 @@ func (p *parser) readJSON(text []byte) error {
 	return nil
 }
 
-func (p *parser) readYAML(text []byte) error {
-	// YAML also ends a line at a CR alone. The reader of documents does not, and would leave them together.
-	text = bytes.ReplaceAll(bytes.ReplaceAll(text, []byte("\r\n"), []byte("\n")), []byte("\r"), []byte("\n"))
-	documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
+func (p *parser) readYAML() error {
+	documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(p.yaml.Data)))
 	for above := 0; ; {
 		document, err := documents.Read()
 		if errors.Is(err, io.EOF) {
@@ -110,13 +111,12 @@ func (p *parser) readYAML(text []byte) error {
 		} else if err != nil {
 			return err
 		}
-		if err := p.checkYAML(document); err != nil {
+		if err := p.checkYAML(document, above); err != nil {
 			return err
 		}
 		var fields map[string]any
 		if yaml.Unmarshal(document, &fields) != nil {
-			// With the lines above it, the error names the line of the file.
-			return yaml.Unmarshal(append(bytes.Repeat([]byte("\n"), above), document...), &fields)
+			return p.syntaxError(document, above)
 		}
 		if err := p.add(fields); err != nil {
 			return err
@@ -125,9 +125,19 @@ func (p *parser) readYAML(text []byte) error {
 	}
 }
 
+// syntaxError returns why a document is no YAML. above is the number of the file's lines before it.
+func (p *parser) syntaxError(document []byte, above int) error {
+	placed := append(bytes.Repeat([]byte("\n"), above), document...) // so that errors name the line of the file
+	err := yaml.Unmarshal(placed, &map[string]any{})
+	if line, fault := yamltext.Fault(placed, err); line > 0 {
+		return refusal("line %d: %s", line, fault)
+	}
+	return err
+}
+
 // checkYAML refuses a document that is too large, and two objects without "---" between them. kubectl would apply one of them. Here
 // the other would also be deleted.
-func (p *parser) checkYAML(document []byte) error {
+func (p *parser) checkYAML(document []byte, above int) error {
 	if len(document) > maxDocument {
 		return errLargeDocument
 	}
@@ -138,6 +148,9 @@ func (p *parser) checkYAML(document []byte) error {
 	}
 	if !errors.Is(nodes.Decode(&yamlv3.Node{}), io.EOF) {
 		return errTwoObjects
+	}
+	if line := p.yaml.LostLine(&root); line > 0 {
+		return refusal("line %d: %s", above+line, yamltext.NotUTF8)
 	}
 	size := expandedSize(&root, map[*yamlv3.Node]int{})
 	if p.expanded += size; size > maxDocument || p.expanded > maxFile {

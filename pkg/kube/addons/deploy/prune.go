@@ -14,6 +14,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/kube/podsecurity"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // reviewInterval is how often the kept objects are looked up.
@@ -46,9 +47,9 @@ func (h *heirs) of(r reference) string {
 	for i, u := range h.failed {
 		if i == len(h.texts) {
 			text, _ := u.text()
-			h.texts = append(h.texts, bytes.ReplaceAll(text, []byte{0}, nil)) // the zeros of UTF-16
+			h.texts = append(h.texts, usertext.Decode(text))
 		}
-		if len(h.texts[i]) == 0 || bytes.Contains(h.texts[i], []byte(r.Name)) {
+		if unreadable := len(h.texts[i]) == 0 || bytes.IndexByte(h.texts[i], 0) >= 0; unreadable || bytes.Contains(h.texts[i], []byte(r.Name)) {
 			return u.Name
 		}
 	}
