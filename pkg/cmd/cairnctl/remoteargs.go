@@ -46,7 +46,7 @@ func splitRemote(args []string) (to *destination, rest commandLine, err error) {
 	if at.value == "" || strings.HasPrefix(at.value, "-") {
 		return nil, nil, usageError{errors.New("--node needs the name of a machine, or all")}
 	}
-	to = &destination{node: at.value, kubeconfig: rest.value("--kubeconfig"), context: rest.value("--context")}
+	to = &destination{node: strings.ToLower(at.value), kubeconfig: rest.value("--kubeconfig"), context: rest.value("--context")}
 	return to, rest.without("--node").without("--kubeconfig").without("--context"), nil
 }
 

@@ -117,6 +117,7 @@ func newRoot(p paths) *cobra.Command {
 			root.AddCommand(cmd)
 		}
 	}
+	acceptForms(root)
 	describeRemoteFlags(root)
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
 		if err := refuseRemoteFlags(root); err != nil {
