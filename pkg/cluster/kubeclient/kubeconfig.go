@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // kubeconfig is the part of a kubeconfig file that a client with a certificate needs. The file is ours, written by
@@ -76,7 +78,7 @@ func LoadKeepAlive(path string) (Client, error) {
 
 // loadKubeconfig reads the current context of the file at path. A missing file wraps fs.ErrNotExist.
 func loadKubeconfig(path string) (endpoint, error) {
-	data, err := os.ReadFile(path)
+	data, err := usertext.ReadFile(path)
 	if err != nil {
 		return endpoint{}, fmt.Errorf("read kubeconfig: %w", err)
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/rollout"
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 func (d *daemon) controlOptions(m *membership.Membership) (control.Options, error) {
@@ -43,7 +44,9 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 		o.StoreSocket = ""
 	}
 	if servers := store.EtcdServers(); servers != nil { // an SQL database is served by the store, as its own data would be
-		o.Etcd = control.Etcd{Servers: servers, CAFile: store.CAFile, CertFile: store.CertFile, KeyFile: store.KeyFile}
+		o.Etcd = control.Etcd{
+			Servers: servers, CAFile: pemtext.Path(store.CAFile), CertFile: pemtext.Path(store.CertFile), KeyFile: pemtext.Path(store.KeyFile),
+		}
 	}
 	var err error
 	if o.Identity, err = join.Identity(layout.StateDir); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/store/external"
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 // loadConfig reads the node's configuration. It is empty if there is no file.
@@ -41,7 +42,7 @@ func serveExternal(ctx context.Context, d config.Datastore, socket string, log *
 	ctx, ended := context.WithCancel(ctx)
 	defer ended()
 	return true, external.Run(ctx, external.Config{
-		Endpoint: d.Endpoint, CAFile: d.CAFile, CertFile: d.CertFile, KeyFile: d.KeyFile,
+		Endpoint: d.Endpoint, CAFile: pemtext.Path(d.CAFile), CertFile: pemtext.Path(d.CertFile), KeyFile: pemtext.Path(d.KeyFile),
 		Ready: func() error {
 			go notify.Feeder{Check: func(ctx context.Context) error { return frontAlive(ctx, socket) }, Log: log}.Run(ctx)
 			return say(daemon.SdNotifyReady)

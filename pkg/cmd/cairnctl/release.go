@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 	"github.com/cairn-os/cairn/pkg/upgrade/serve"
 	"github.com/cairn-os/cairn/pkg/upgrade/verify"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 const releaseLong = `Serve, check and renew release directories, and manage the keys that sign them. "./build.sh release" makes such a directory.
@@ -97,7 +98,7 @@ func releaseVerifyCommand(root string) *cobra.Command {
 // readAnchor returns the trusted root metadata. own is true if they are the directory's.
 func readAnchor(flag, machine, dir string) (data []byte, own bool, err error) {
 	if flag != "" {
-		data, err = os.ReadFile(flag)
+		data, err = usertext.ReadFile(flag)
 		return data, false, err
 	}
 	data, err = os.ReadFile(machine)

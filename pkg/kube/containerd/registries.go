@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
 // Docker Hub has one name in images and another one in the network.
@@ -99,10 +100,10 @@ func (o Options) hosts(name string) (string, error) {
 func tlsSettings(r config.Registries, host string) (text string) {
 	t := cmp.Or(r.Configs[host].TLS, r.Configs["*"].TLS)
 	if t.CAFile != "" {
-		text += fmt.Sprintf("ca = %s\n", quote(t.CAFile))
+		text += fmt.Sprintf("ca = %s\n", quote(pemtext.Path(t.CAFile)))
 	}
 	if t.CertFile != "" {
-		text += fmt.Sprintf("client = [[%s, %s]]\n", quote(t.CertFile), quote(t.KeyFile))
+		text += fmt.Sprintf("client = [[%s, %s]]\n", quote(pemtext.Path(t.CertFile)), quote(pemtext.Path(t.KeyFile)))
 	}
 	if t.InsecureSkipVerify {
 		text += "skip_verify = true\n"

@@ -13,6 +13,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // SecureBootFile is the file in a folder of keys that holds the Secure Boot key and its certificate.
@@ -32,7 +34,7 @@ func (k *Keys) SecureBoot() (SecureBootKey, error) { return ReadSecureBootKey(k.
 // ReadSecureBootKey returns the Secure Boot key in the folder dir.
 func ReadSecureBootKey(dir string) (SecureBootKey, error) {
 	file := filepath.Join(dir, SecureBootFile)
-	rest, err := os.ReadFile(file)
+	rest, err := usertext.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
 		return SecureBootKey{}, fmt.Errorf("%s has no Secure Boot key: copy your %s there. If it is lost, generate another with \"cairnctl release keys secure-boot %[1]s\"", dir, SecureBootFile)
 	}

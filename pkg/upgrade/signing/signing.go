@@ -40,6 +40,7 @@ import (
 	"github.com/theupdateframework/go-tuf/v2/metadata"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // Roles whose keys lie where releases are made.
@@ -230,7 +231,7 @@ func makeKey(file string) (*metadata.Key, error) {
 
 // readKey reads a file that makeKey wrote.
 func readKey(file string) (signature.Signer, *metadata.Key, error) {
-	data, err := os.ReadFile(file)
+	data, err := usertext.ReadFile(file)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read key: %w", err)
 	}
