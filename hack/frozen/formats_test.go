@@ -156,7 +156,7 @@ var notFormats = map[string]string{
 		pkg/boot/drivers.Loss pkg/boot/firmware.Card pkg/boot/initctl.* pkg/boot/install.Disk pkg/boot/status.*
 		pkg/cluster/volumes.Answer pkg/cluster/volumes.Directory pkg/cluster/volumes.Disk pkg/cluster/volumes.Request pkg/cluster/volumes.Used
 		pkg/cmd/cairnctl.* pkg/linux/childerror.Error
-		pkg/config.Setting.MarshalJSON pkg/config/change.Plan pkg/kube/controlapi.* pkg/linux/loadavg.Load pkg/linux/socketapi.*
+		pkg/config.Recipients pkg/config.Setting.MarshalJSON pkg/config/change.Plan pkg/kube/controlapi.* pkg/linux/loadavg.Load pkg/linux/socketapi.*
 		pkg/machine/machineapi.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored
 		pkg/upgrade.*Plan pkg/upgrade.Progress pkg/upgrade.Request pkg/upgrade.Status
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
@@ -164,5 +164,6 @@ var notFormats = map[string]string{
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
 		pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
-	"it reads the version of other formats": "pkg/cluster/versioned.Unmarshal",
+	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",
+	"it counts the entries of another format": "pkg/backup.checkHeaderSize",
 }

@@ -134,7 +134,7 @@ func refuses(t *testing.T, m Machine, line, pattern string) {
 	}
 }
 
-// onClaim returns a claim that opts in to backups, and a Deployment of that name which mounts it at /data.
+// onClaim returns a claim, and a Deployment of that name which mounts it at /data.
 func onClaim(name, image, node string) string {
 	affinity := ""
 	if node != "" {
@@ -142,7 +142,7 @@ func onClaim(name, image, node string) string {
 	}
 	return fmt.Sprintf(`apiVersion: v1
 kind: PersistentVolumeClaim
-metadata: {name: %[1]s, annotations: {cairn-os.io/backup: "true"}}
+metadata: {name: %[1]s}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---
 apiVersion: apps/v1
@@ -248,7 +248,7 @@ func TestNativeRestoreAgent(t *testing.T) {
 	does(t, m, "kubectl apply -f -", onClaim("receipts", builtImage(t).HelloTag, "counter"))
 	doesInPod(t, m, "deploy/receipts", "echo 12 rolls > /data/sold")
 	shows(t, f.machine("counter"), "cat /var/lib/cairn/node/volumes.json", `"backup": true`)
-	answers(t, m, "cairnctl backup --recipient "+o.recipient, `Warning: the claim default/receipts is on counter`)
+	answers(t, m, "cairnctl backup --recipient "+o.recipient, `Left out: claims on other machines.*default/receipts on counter`)
 	backup := o.backUp(f.machine("counter"))
 	o.verify(backup, `(?s)agent's backup.*Claim +default/receipts`)
 	f.destroy("counter")

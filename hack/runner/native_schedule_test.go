@@ -207,8 +207,8 @@ cairn:
 	dead := s3.files(t)
 	must(t, os.RemoveAll(filepath.Join(f.dir, spec.name)))
 	m = f.mustStart(spec)
-	showsStatus(t, m, well)
-	shows(t, m, "cairnctl backup list | tail -1", `-[3-9]\.age .* 0\.\d MB`)
+	showsProblem(t, m, problem.BackupSetAside, dead[len(dead)-1])
+	shows(t, m, "cairnctl backup list", `(?m)^aside-.*-[3-9]\.age .* 0\.\d MB`)
 	for _, name := range dead {
 		if !slices.Contains(s3.files(t), name) {
 			t.Errorf("the new machine has removed %s", name)

@@ -119,7 +119,7 @@ func TestNativeVolumes(t *testing.T) {
 	shows(t, m, inPod("deploy/old", "ls /data; echo empty"), "^empty$")
 
 	does(t, m, "kubectl annotate pvc old cairn-os.io/backup=yes")
-	shows(t, m, "kubectl get events; cairnctl status", `(?s)NoBackup.*Healthy.*default/old is in no backup`)
+	shows(t, m, "kubectl get events; cairnctl status", `(?s)NoBackup.*Healthy.*default/old stays in backups`)
 }
 
 // TestNativeAgentVolumes follows a volume on an agent through a new hostname, the trash, and the loss of the machine.

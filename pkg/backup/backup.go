@@ -5,7 +5,7 @@
 //
 //	age -d -i KEY FILE | zstd -d | tar -x
 //
-// Its entries come in this order. An agent's backup has only the first two and volumes.
+// Its entries come in this order. An agent's backup has only the first two, static pods and volumes.
 //
 //	backup.json               the Header
 //	config.yaml               the machine's merged configuration
@@ -15,6 +15,7 @@
 //	server/manifests/
 //	server/static/
 //	store.db                  a snapshot of the store, unless the cluster has an external datastore
+//	pod-manifests/            the machine's static pods
 //	volumes/NAME/             the files of a volume, see package volumetar
 //
 // Nothing is held in memory but the entries up to server/tls, so the size of a backup does not matter. DESIGN.md describes a
@@ -26,10 +27,16 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
 )
 
-// format is the version of the layout. A release refuses a backup with a greater one.
-const format = 1
+const (
+	// format is the version of the layout. A release refuses a backup with a greater one.
+	format = 2
+	// formatWithoutStaticPods is that of a backup which has none, so that a machine which has rolled back can restore it.
+	formatWithoutStaticPods = 1
+)
 
 // Names of the archive's entries.
 const (
@@ -39,10 +46,11 @@ const (
 	encryptionEntry = "server/encryption.yaml"
 	tlsDir          = "server/tls"
 
-	// ManifestsDir, StaticDir and StoreEntry are also the paths below the directory of Reader.Unpack.
-	ManifestsDir = "server/manifests"
-	StaticDir    = "server/static"
-	StoreEntry   = "store.db"
+	// ManifestsDir, StaticDir, StaticPodsDir and StoreEntry are also the paths below the directory of Reader.Unpack.
+	ManifestsDir  = "server/manifests"
+	StaticDir     = "server/static"
+	StaticPodsDir = "pod-manifests"
+	StoreEntry    = "store.db"
 	// VolumesDir has a directory for each volume, named as its PersistentVolume.
 	VolumesDir = "volumes"
 )
@@ -61,7 +69,13 @@ type Header struct {
 	// Members are the servers and witnesses of the store.
 	Members []Member `json:"members,omitempty"`
 	Volumes []Volume `json:"volumes,omitempty"`
-	// Warnings name what the owner may expect in the backup, and is not in it.
+	// StaticPods are the names of the files in StaticPodsDir.
+	StaticPods []string `json:"static_pods,omitempty"`
+	// LeftOut is what the backup is not meant to have.
+	LeftOut status.Omissions `json:"left_out,omitempty"`
+	// Recipients name who can decrypt the backup. Release 0.1.0 did not record them.
+	Recipients []string `json:"recipients,omitempty"`
+	// Warnings name what else the owner may expect in the backup, and is not in it.
 	Warnings []string `json:"warnings,omitempty"`
 	// Incomplete says that the backup lacks a volume which it should have, so it does not replace an older one.
 	Incomplete bool `json:"incomplete,omitempty"`

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -76,6 +77,9 @@ func (k ClusterKeys) SameCluster(other ClusterKeys) bool {
 	same := func(name string) bool { return len(k[name]) > 0 && string(k[name]) == string(other[name]) }
 	return same(encryptionEntry) || same(path.Join(tlsDir, "server-ca.pem"))
 }
+
+// ID returns a name of the cluster that gives no key away. It is a hash of the key of Secrets, which all servers share.
+func (k ClusterKeys) ID() string { return fmt.Sprintf("%.8x", sha256.Sum256(k[encryptionEntry])) }
 
 // ServerCA returns the certificate that signs those of the API servers. It is nil unless Check succeeds.
 func (k ClusterKeys) ServerCA() *x509.Certificate {

@@ -211,7 +211,11 @@ func checkHeaderSize(data []byte) error {
 	if len(data) > maxHeader {
 		return fmt.Errorf("%s has more than %d MiB", headerEntry, maxHeader>>20)
 	}
-	var lists struct{ Members, Volumes, Warnings shortList }
+	var lists struct {
+		Members, Volumes, Warnings, Recipients shortList
+		StaticPods                             shortList `json:"static_pods"`
+		LeftOut                                shortList `json:"left_out"`
+	}
 	if err := json.Unmarshal(data, &lists); err != nil {
 		return fmt.Errorf("%s: %w", headerEntry, err)
 	}
@@ -262,7 +266,7 @@ type Contents struct {
 // VolumeFunc takes an entry of a volume. name is its path inside the volume, "." for the volume's directory.
 type VolumeFunc func(v Volume, name string, h *tar.Header, content io.Reader) error
 
-// Unpack reads the rest of the backup. It writes manifests, static charts and the store's snapshot below dir, and passes the
+// Unpack reads the rest of the backup. It writes manifests, static charts, static pods and the store's snapshot below dir, and passes the
 // volumes' entries to volume, unless that is nil. It succeeds only if the file is whole to its last byte, the snapshot matches its
 // hash, and the keys decrypt every Secret.
 func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c Contents, err error) {
@@ -279,6 +283,8 @@ func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c C
 			err = b.save(dir)
 		case strings.HasPrefix(name, StaticDir+"/"):
 			c.Static++
+			err = b.save(dir)
+		case strings.HasPrefix(name, StaticPodsDir+"/"):
 			err = b.save(dir)
 		case name == StoreEntry && b.next.Size != b.Header.StoreBytes: // a restore has made sure of room for those
 			err = fmt.Errorf("%w: %s has %d bytes instead of %d", ErrDamaged, name, b.next.Size, b.Header.StoreBytes)

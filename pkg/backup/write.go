@@ -10,12 +10,15 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime/debug"
 	"slices"
 
 	"filippo.io/age"
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // window is how far back zstd looks, in bytes. It bounds the memory of writer and reader.
@@ -25,11 +28,11 @@ const window = 2 << 20
 type Source struct {
 	Header Header
 	Config []byte
-	// Membership, Keys and Dir are those of a server, if Header.Cluster is true. Dir is /var/lib/cairn, for manifests and static
-	// charts.
+	// Dir is /var/lib/cairn, for manifests, static charts and static pods.
+	Dir string
+	// Membership and Keys are those of a server, if Header.Cluster is true.
 	Membership []byte
 	Keys       ClusterKeys
-	Dir        string
 	// Store writes the snapshot, exactly Header.StoreBytes bytes. It is not called if those are 0.
 	Store func(ctx context.Context, w io.Writer) error
 	// Volumes writes the entries below VolumesDir. It is not called if the Header lists no volume.
@@ -48,7 +51,10 @@ func Write(ctx context.Context, w io.Writer, to Keys, s Source) (Summary, error)
 			return Summary{}, fmt.Errorf("a backup of this server could not be restored: %w", err)
 		}
 	}
-	s.Header.Format = format
+	s.Header.Format, s.Header.Recipients = format, config.RecipientNames(to.Recipients, to.Passphrase)
+	if len(s.Header.StaticPods) == 0 {
+		s.Header.Format = formatWithoutStaticPods
+	}
 	counted := &countingWriter{w: w}
 	encrypted, err := age.Encrypt(counted, recipients...)
 	if err != nil {
@@ -88,6 +94,11 @@ func (s Source) write(ctx context.Context, w *tar.Writer) error {
 			return err
 		}
 	}
+	for _, name := range s.Header.StaticPods {
+		if err := s.writeDir(w, path.Join(StaticPodsDir, name)); err != nil {
+			return fmt.Errorf("back up the static pod %s: %w", name, err)
+		}
+	}
 	if len(s.Header.Volumes) == 0 {
 		return nil
 	}
@@ -117,7 +128,7 @@ func (s Source) writeCluster(ctx context.Context, w *tar.Writer) error {
 	return s.Store(ctx, w)
 }
 
-// writeDir writes the files below dir. A link to a file becomes that file, because its target is not in the backup.
+// writeDir writes the file dir, or the files below it. A link to a file becomes that file, because its target is not in the backup.
 func (s Source) writeDir(w *tar.Writer, dir string) error {
 	files := os.DirFS(s.Dir)
 	return fs.WalkDir(files, dir, func(name string, _ fs.DirEntry, err error) error {

@@ -15,7 +15,7 @@ import (
 // Backup says when a machine makes backups, who can decrypt them, and where they go.
 type Backup struct {
 	// Schedule is a cron expression in the machine's time zone, or manual for no scheduled backups. Default: "0 */12 * * *",
-	// at midnight and at noon. Example: "30 3 * * *"
+	// at midnight and at noon. Each machine starts up to 15 minutes later, always by the same time. Example: "30 3 * * *"
 	Schedule string `yaml:"schedule,omitempty" check:"schedule"`
 	// Retention is how many of this machine's backups the target keeps. Default: 14. Example: 30
 	Retention int `yaml:"retention,omitempty" check:"retention"`
@@ -29,6 +29,9 @@ type Backup struct {
 	Passphrase string `yaml:"passphrase,omitempty" check:"backupPassphrase" secret:""`
 	// Folder makes a directory the target instead of a bucket. Mount a USB drive or an NFS share there. Example: /var/lib/usb
 	Folder string `yaml:"folder,omitempty" check:"path"`
+	// RateLimitText is the most to send to the target in a second, such as 500KiB, 2MB or 1.5Mbit. Default: no limit.
+	// Example: 500KiB
+	RateLimitText string `yaml:"rate_limit,omitempty" check:"rate"`
 }
 
 // S3 is a bucket of Amazon S3, or of a server that is compatible with it.
@@ -81,6 +84,21 @@ func (b Backup) Target() string {
 
 // EffectiveRetention returns Retention or its default.
 func (b Backup) EffectiveRetention() int { return cmp.Or(b.Retention, defaultRetention) }
+
+// RateLimit returns the limit of an upload in bytes per second, 0 for none.
+func (b Backup) RateLimit() int64 {
+	n, _ := ParseRate(b.RateLimitText) // it is empty, or was checked
+	return n
+}
+
+// ParseRate returns the bytes per second of a text such as that of Backup.RateLimitText.
+func ParseRate(text string) (int64, error) {
+	n, ok := parseRate(text)
+	if !ok {
+		return 0, errors.New(rate(text))
+	}
+	return n, nil
+}
 
 // Next returns the first scheduled time after t, in t's time zone. It returns the zero time if backups are manual.
 func (b Backup) Next(t time.Time) time.Time {
@@ -144,6 +162,8 @@ func (b Backup) flaw() (key, message string) {
 		return "schedule", "has no effect without a target; add s3 or folder"
 	case !b.HasTarget() && b.Retention != 0:
 		return "retention", "has no effect without a target; add s3 or folder"
+	case !b.HasTarget() && b.RateLimitText != "":
+		return "rate_limit", "has no effect without a target; add s3 or folder"
 	}
 	return "", ""
 }

@@ -2,6 +2,7 @@ package config
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,6 +37,8 @@ func TestBadBackup(t *testing.T) {
 		"s3: {folder: a/../b}":                                       "without . and ..",
 		"schedule: '@daily'":                                         "has no effect without a target",
 		"retention: 3":                                               "has no effect without a target",
+		"rate_limit: 1MB":                                            "has no effect without a target",
+		"rate_limit: 500":                                            "must be a rate per second",
 		"retention: 0":                                               "1 to 10000",
 		"schedule: TZ=UTC":                                           "must be a cron expression",
 		"schedule: 0 0 30 2 *":                                       "a day that exists",
@@ -61,6 +64,32 @@ func TestBackupKeys(t *testing.T) {
 		recipients, passphrase := withBackup(t, tt.before, tt.backup).BackupKeys()
 		if got := fmt.Sprint(recipients, " ", passphrase); got != tt.want {
 			t.Errorf("%s%s: keys are %q; want %q", tt.before, tt.backup, got, tt.want)
+		}
+	}
+}
+
+func TestBackupRecipients(t *testing.T) {
+	const (
+		ana   = "ssh-ed25519 SHA256:vbaeQSdG/2jVfZPg+MG1sMHaEzNSk2Wpg8jGwqe4iM4 ana"
+		ecdsa = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBNthTwtVw6FsCHbkhhvmHo2yOJf6" +
+			"8RQT5VrWDPdSwlNfaEmDLdpOCa0GrjjpRWSvWieDv/u5EY+LGXVQojKBD9I= cleo"
+		keys = "ssh_authorized_keys: [" + anaKey + ", 'github:ben', 'https://keys.example.com/hunter2', " + ecdsa + ", 'no-pty " + anaKey + "']\n"
+	)
+	for _, tt := range []struct {
+		before, backup string
+		want           []string // the beginning of each line, after "backups are "
+	}{
+		{"", "", nil},
+		{keys, "", []string{
+			"encrypted to " + ana, "NOT encrypted to github:ben: somebody else", "NOT encrypted to the keys at keys.example.com: ",
+			"NOT encrypted to ecdsa-sha2-nistp256 SHA256:N6yP+pLE3SMB/ULLG61GKzm7O7cuj0vqEYL0ApFXQOw cleo: age takes only", "NOT encrypted to " + ana + ": a key with options",
+		}},
+		{keys, "recipients: [" + ageKey + "]", []string{"encrypted to age1ql3z7hjy...mcac8p"}},
+		{keys, "passphrase: hunter2hunter2", []string{"encrypted to a passphrase"}},
+	} {
+		got := withBackup(t, tt.before, tt.backup).BackupRecipients().Lines()
+		if !slices.EqualFunc(got, tt.want, func(line, want string) bool { return strings.HasPrefix(line, "backups are "+want) }) {
+			t.Errorf("%s%s: %q; want %q", tt.before, tt.backup, got, tt.want)
 		}
 	}
 }

@@ -106,4 +106,11 @@ var (
 		"Fix that; `cairnctl backup send` tries again at once.")
 	BackupOverdue = define("BackupOverdue", Error, Backups, "A backup has been due for a day.",
 		"See `cairnctl logs cairnd`.")
+	BackupSetAside = define("BackupSetAside", Error, Backups, "This server seems to replace one whose backup is not restored.",
+		"To bring that cluster back, run `cairnctl backup fetch` with that name, and `cairnctl restore` with the file. "+
+			"To go on with this one, run `cairnctl backup send --new-cluster`.")
+	BackupNotConfigured = define("BackupNotConfigured", Warning, Backups, "The machine has data, and no target for backups.",
+		"Set cairn.backup; see `cairnctl help backup-schedule`.")
+	BackupTargetRemoved = define("BackupTargetRemoved", Warning, Backups, "The machine has sent backups, and has no target any more.",
+		"Set cairn.backup again; see `cairnctl help backup-schedule`.")
 )

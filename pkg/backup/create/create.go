@@ -83,13 +83,13 @@ func (m Machine) source(ctx context.Context) (s backup.Source, err error) {
 	if s.Config, err = os.ReadFile(m.path(sources.Effective)); err != nil {
 		return s, err
 	}
-	if err := m.addVolumes(&s.Header); err != nil {
+	if err := m.addScope(&s.Header); err != nil {
 		return s, err
 	}
+	s.Dir = m.path(layout.StateDir)
 	if !s.Header.Cluster {
 		return s, checkAgentBackup(s.Header)
 	}
-	s.Dir = m.path(layout.StateDir)
 	if s.Membership, err = member.Encode(); err != nil {
 		return s, err
 	}

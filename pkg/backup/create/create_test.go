@@ -61,10 +61,10 @@ func TestWrite(t *testing.T) {
 	id, err := age.GenerateX25519Identity()
 	must(t, err)
 	for _, tt := range []struct {
-		name                      string
-		role                      membership.Role
-		external, down, lost, two bool
-		want                      string // in the error, or in what the backup's header says
+		name                           string
+		role                           membership.Role
+		external, down, lost, two, pod bool
+		want                           string // in the error, or in what the backup's header says
 	}{
 		{name: "a server", role: membership.Server, want: "37 bytes of a [192.0.2.1 fd00::1], w []; warnings []"},
 		{name: "an external datastore", role: membership.Server, external: true, down: true, want: "0 bytes of ; warnings [the cluster's objects are in an external"},
@@ -72,11 +72,17 @@ func TestWrite(t *testing.T) {
 		{name: "the key of Secrets is lost", role: membership.Server, lost: true, want: "could not be restored"},
 		{name: "two at once", role: membership.Server, two: true, want: "another backup is being written"},
 		{name: "an agent without volumes", role: membership.Agent, want: "back up the cluster on a server"},
+		{name: "a server with a static pod", role: membership.Server, pod: true, want: "format 2, static pods [scale.yaml]"},
+		{name: "a server without one, for release 0.1.0", role: membership.Server, want: "format 1, static pods []"},
+		{name: "an agent with a static pod", role: membership.Agent, pod: true, want: "static pods [scale.yaml]"},
 		{name: "a witness", role: membership.Witness, want: "a witness has neither"},
 		{name: "no cluster", want: "belongs to no cluster yet"},
 	} {
 		root := t.TempDir()
 		files := map[string][]byte{release.Path: []byte("{}"), sources.Effective: []byte("hostname: a\n")}
+		if tt.pod {
+			files[layout.StaticPodDir+"/scale.yaml"] = []byte("kind: Pod")
+		}
 		if tt.role != "" {
 			m := membership.Membership{Role: tt.role, Node: "a", Servers: []string{"192.0.2.1:6443"}, Settings: membership.DefaultSettings()}
 			if tt.role != membership.Agent {
@@ -116,6 +122,10 @@ func TestWrite(t *testing.T) {
 				members = append(members, fmt.Sprint(m.Name, " ", m.Hosts))
 			}
 			got = fmt.Sprintf("%d bytes of %s; warnings %v", b.Header.StoreBytes, strings.Join(members, ", "), b.Header.Warnings)
+			got += fmt.Sprintf("; format %d, static pods %v", b.Header.Format, b.Header.StaticPods)
+			if len(b.Header.Recipients) != 1 || len(b.Header.LeftOut) == 0 {
+				t.Errorf("%s: the header %+v does not name its recipient, and what it leaves out", tt.name, b.Header)
+			}
 		}
 		if !strings.Contains(got, tt.want) {
 			t.Errorf("%s: %s; want %s", tt.name, got, tt.want)
@@ -123,7 +133,7 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-func TestAddVolumes(t *testing.T) {
+func TestAddScope(t *testing.T) {
 	const own, shared = volumes.Dir + "/pvc-1_shop_db", "/var/lib/nas/pvc-1_shop_db"
 	for _, tt := range []struct {
 		name       string
@@ -134,13 +144,13 @@ func TestAddVolumes(t *testing.T) {
 		incomplete bool
 		warning    string
 	}{
-		{name: "opted in", volume: volumes.Volume{Node: "a", Path: own, Backup: true}, exists: own, taken: true},
-		{name: "not opted in", volume: volumes.Volume{Node: "a", Path: own}, exists: own},
+		{name: "a claim", volume: volumes.Volume{Node: "a", Path: own, Backup: true}, exists: own, taken: true},
+		{name: "opted out", volume: volumes.Volume{Node: "a", Path: own}, exists: own},
 		{name: "its directory is missing", volume: volumes.Volume{Node: "a", Path: own, Backup: true}, incomplete: true, warning: "shop/db is not in this backup"},
 		{name: "a directory of another kind", volume: volumes.Volume{Node: "a", Path: "/etc", Backup: true}, exists: "/etc", incomplete: true, warning: "was not made for"},
-		{name: "on another machine", volume: volumes.Volume{Node: "b", Path: own, Backup: true}, warning: "is on b"},
+		{name: "on another machine", volume: volumes.Volume{Node: "b", Path: own, Backup: true}},
 		{name: "on another machine, seen by an agent", volume: volumes.Volume{Node: "b", Path: own, Backup: true}, agent: true},
-		{name: "another machine's, on a file server", volume: volumes.Volume{Node: "b", Path: shared, Backup: true}, exists: shared, warning: "is on b"},
+		{name: "another machine's, on a file server", volume: volumes.Volume{Node: "b", Path: shared, Backup: true}, exists: shared},
 		{name: "just renamed", volume: volumes.Volume{Node: "old", Path: own, Backup: true}, exists: own, taken: true, warning: "bound to old"},
 		{name: "no list yet", exists: own, incomplete: true, warning: "has not listed"},
 		{name: "no volumes at all"},
@@ -152,7 +162,7 @@ func TestAddVolumes(t *testing.T) {
 			err = errors.Join(err, volumes.List{Node: "a", Volumes: []volumes.Volume{v}}.Save(m.Root+volumes.ListPath))
 		}
 		h := backup.Header{Node: "a", Cluster: !tt.agent}
-		if err := errors.Join(err, m.addVolumes(&h)); err != nil {
+		if err := errors.Join(err, m.addScope(&h)); err != nil {
 			t.Fatal(err)
 		}
 		warnings := strings.Join(h.Warnings, "; ")

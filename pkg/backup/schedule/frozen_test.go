@@ -16,3 +16,14 @@ func TestFrozenRecord(t *testing.T) {
 	}
 	frozen.Same(t, sample, got)
 }
+
+func TestFrozenRecordSetAside(t *testing.T) {
+	const sample = "data/2.6/backups.json"
+	root := t.TempDir()
+	frozen.Place(t, sample, root, "var/lib/cairn/node/backup.json")
+	got := Machine{Root: root}.Record()
+	if got.Last.Predecessor != "n12-4.age" || len(got.Last.LeftOut) != 2 {
+		t.Errorf("Record = %+v; want a backup that was set aside for n12-4.age, and leaves two things out", got)
+	}
+	frozen.Same(t, sample, got)
+}

@@ -4,15 +4,14 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io/fs"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/backup/scope"
 	"github.com/cairn-os/cairn/pkg/boot/status"
-	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
@@ -22,11 +21,14 @@ const (
 	recordPath  = layout.NodeDir + "/backup.json"
 	failurePath = layout.RunDir + "/backup-failure.json"
 	lockPath    = layout.RunDir + "/backup-send.lock"
+	idPath      = "/etc/machine-id"
 
 	// overdueAfter leaves room for a machine that is off at night, and for a slow uplink. Failures are reported at once.
 	overdueAfter = 24 * time.Hour
 	// clockSlack is how far the clock may be behind the last backup. A board without a battery starts a little in the past.
 	clockSlack = time.Hour
+	// spread is the time over which the machines with one schedule start their backups.
+	spread = 15 * time.Minute
 )
 
 // Machine is a server or an agent, as far as backups are concerned.
@@ -35,6 +37,8 @@ type Machine struct {
 	Server bool
 	Config config.Backup
 	Zone   *time.Location // of the schedule
+	// Recipients are for the status.
+	Recipients config.Recipients
 }
 
 // Record is what a machine remembers of its backups. No backup contains it.
@@ -93,9 +97,12 @@ func (m Machine) Failed(cause error, now time.Time) error {
 // has neither a target nor anything to back up.
 func (m Machine) Status(now time.Time) *status.Backup {
 	r := m.Record()
-	claims, err := m.claims()
-	st := &status.Backup{Target: m.Config.Target(), Last: r.Last, Claims: claims, Running: m.running()}
-	st.NothingToSend = !m.Server && len(claims) == 0 && err == nil // if the list is damaged, the backup fails and says so
+	s, err := scope.Of(m.Root, m.Server)
+	st := &status.Backup{
+		Target: m.Config.Target(), Last: r.Last, Running: m.running(),
+		Claims: s.Claims(), StaticPods: s.StaticPods, LeftOut: s.LeftOut, Recipients: m.Recipients,
+	}
+	st.NothingToSend = !m.Server && len(s.Volumes)+len(s.StaticPods) == 0 && err == nil // if the list is damaged, the backup fails and says so
 	if r.Last != nil {
 		st.Last.AgeS = status.InSeconds(max(now.Sub(r.Last.Time), 0))
 	}
@@ -128,20 +135,20 @@ func (m Machine) Status(now time.Time) *status.Backup {
 	return st
 }
 
-func (m Machine) next(t time.Time) time.Time { return m.Config.Next(t.In(m.Zone)) }
+// next returns the machine's first scheduled time after t, or the zero time if backups are manual.
+func (m Machine) next(t time.Time) time.Time {
+	offset := m.offset()
+	next := m.Config.Next(t.Add(-offset).In(m.Zone))
+	if next.IsZero() {
+		return next
+	}
+	return next.Add(offset)
+}
 
-// claims returns the claims that have opted in and have their volume on this machine.
-func (m Machine) claims() (claims []string, err error) {
-	list, err := volumes.Load(m.path(volumes.ListPath))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	for _, v := range list.Volumes {
-		if v.Backup && v.Node == list.Node {
-			claims = append(claims, v.Namespace+"/"+v.Claim)
-		}
-	}
-	return claims, err
+// offset returns how long after the times of its schedule this machine starts. It is less than spread, and always the same.
+func (m Machine) offset() time.Duration {
+	id, _ := os.ReadFile(m.path(idPath)) // without it, the machine starts on time
+	return time.Duration(crc32.ChecksumIEEE(id)) * time.Second % spread
 }
 
 func (m Machine) path(name string) string { return filepath.Join(m.Root, name) }

@@ -23,6 +23,9 @@ const (
 	// settleLimit is how long the first backup waits for the machine. One that never settles needs its backups most.
 	settleLimit    = 10 * time.Minute
 	settleInterval = 2 * time.Second
+	// startDivisor makes of the machine's offset a wait of up to 30 seconds after its start. Many machines start at once when the power
+	// returns, or when they get a new configuration.
+	startDivisor = 30
 )
 
 // Scheduler sends a machine's backups when they are due.
@@ -43,6 +46,7 @@ func (s Scheduler) Run(ctx context.Context) {
 	settling, cancel := context.WithTimeout(ctx, settleLimit)
 	_ = retry.Poll(settling, settleInterval, func(context.Context) bool { return s.Settled() }) // after the limit it goes on anyway
 	cancel()
+	_ = retry.Pause(ctx, s.Machine.offset()/startDivisor) // the loop's condition looks at ctx
 	backoff := firstRetry
 	for ctx.Err() == nil {
 		wait := lookInterval

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/linux/childerror"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 const day = 24 * time.Hour
@@ -43,7 +45,7 @@ func arrive(m Machine, at time.Time) error {
 	return errors.Join(err, m.Succeeded(r))
 }
 
-func optIn(t *testing.T, m Machine, node string) {
+func addClaim(t *testing.T, m Machine, node string) {
 	must(t, volumes.List{Node: "till", Volumes: []volumes.Volume{{Namespace: "shop", Claim: "db", Node: node, Backup: true}}}.Save(m.path(volumes.ListPath)))
 }
 
@@ -79,8 +81,8 @@ func TestScheduler(t *testing.T) {
 			"1/00:31:45 1/01:03:45 1/02:00:00 1/03:00:00 2/02:00:00"},
 		"manual":                   {func(_ *testing.T, m *Machine) { m.Config.Schedule = config.ManualBackups }, 0, ""},
 		"no target":                {func(_ *testing.T, m *Machine) { m.Config = config.Backup{} }, 0, ""},
-		"an agent without volumes": {func(t *testing.T, m *Machine) { m.Server = false; optIn(t, *m, "office") }, 0, ""},
-		"an agent with a volume":   {func(t *testing.T, m *Machine) { m.Server = false; optIn(t, *m, "till") }, 0, "1/00:00:00 1/02:00:00 2/02:00:00"},
+		"an agent without volumes": {func(t *testing.T, m *Machine) { m.Server = false; addClaim(t, *m, "office") }, 0, ""},
+		"an agent with a volume":   {func(t *testing.T, m *Machine) { m.Server = false; addClaim(t, *m, "till") }, 0, "1/00:00:00 1/02:00:00 2/02:00:00"},
 		"a person's run": {func(t *testing.T, m *Machine) {
 			lock, err := m.Lock()
 			must(t, err)
@@ -122,7 +124,7 @@ func TestStatus(t *testing.T) {
 		verdict, line string
 	}{
 		{func(m *Machine) { m.Config = config.Backup{} }, "Healthy.", "no backup has left this machine; cairn.backup has no target"},
-		{func(m *Machine) { m.Config, m.Server = config.Backup{}, false; optIn(t, *m, "till") }, "Healthy.", "have opted in: shop/db"},
+		{func(m *Machine) { m.Config, m.Server = config.Backup{}, false; addClaim(t, *m, "till") }, "Healthy.", "backups have the claims shop/db"},
 		{func(m *Machine) { m.Server = false }, "Healthy.", "nothing to send"},
 		{func(m *Machine) {}, "Healthy.", "the next one is due"},
 		{func(m *Machine) { must(t, arrive(*m, now.Add(-3*time.Hour))) }, "Healthy.", "3h ago: 0.0 MB to /usb; the next one is at 2026-12-27 03:00 CET"},
@@ -140,6 +142,74 @@ func TestStatus(t *testing.T) {
 		if !strings.Contains(verdict, tt.verdict) || !strings.Contains(lines, tt.line) {
 			t.Errorf("%s %s; want %q and %q", verdict, lines, tt.verdict, tt.line)
 		}
+	}
+}
+
+func TestProblems(t *testing.T) {
+	now := time.Now()
+	setAside := func(m *Machine) {
+		must(t, m.Succeeded(Record{Arrived: now, Last: &status.SentBackup{Target: "/usb", Time: now, Predecessor: "cairn-till-9.age"}}))
+	}
+	for name, tt := range map[string]struct {
+		prepare func(m *Machine)
+		want    []problem.Code
+		healthy bool
+	}{
+		"a server without a target": {func(m *Machine) { m.Config = config.Backup{} }, []problem.Code{problem.BackupNotConfigured}, true},
+		"an agent with a claim": {func(m *Machine) {
+			m.Config, m.Server = config.Backup{}, false
+			addClaim(t, *m, "till")
+		}, []problem.Code{problem.BackupNotConfigured}, true},
+		"an agent without data": {func(m *Machine) { m.Config, m.Server = config.Backup{}, false }, nil, true},
+		"the target went away":  {func(m *Machine) { must(t, arrive(*m, now)); m.Config = config.Backup{} }, []problem.Code{problem.BackupTargetRemoved}, true},
+		"a blank replacement":   {setAside, []problem.Code{problem.BackupSetAside}, false},
+		"that has a new target": {func(m *Machine) { setAside(m); m.Config.Folder = "/nas" }, nil, true},
+	} {
+		m := newServer(t)
+		tt.prepare(&m)
+		st := status.Status{Backup: m.Status(now)}
+		if st.Conclude(now); !slices.Equal(st.Problems.Codes(), tt.want) || st.Verdict.Healthy != tt.healthy {
+			t.Errorf("%s: %v; want %v, healthy: %v", name, st.Problems, tt.want, tt.healthy)
+		}
+	}
+}
+
+// TestLastDiffers checks that the status does not credit the last backup with what only the next one has.
+func TestLastDiffers(t *testing.T) {
+	files := status.Omissions{{Kind: status.OtherFiles}}
+	for want, last := range map[string]status.SentBackup{
+		"encrypted to ana; the last one is of an earlier release":             {},
+		"encrypted to ana; the last one lacks the claims shop/db; left out: ": {LeftOut: files, Recipients: []string{"ana"}},
+		"encrypted to ana; the last one is encrypted to ana, ben; left out: ": {LeftOut: files, Recipients: []string{"ana", "ben"}, Claims: []string{"shop/db"}},
+		"encrypted to ana; left out: ":                                        {LeftOut: files, Recipients: []string{"ana"}, Claims: []string{"shop/db"}},
+	} {
+		m := newServer(t)
+		m.Recipients.Names = []string{"ana"}
+		addClaim(t, m, "till")
+		must(t, m.Succeeded(Record{Last: &last}))
+		if got := strings.Join(m.Status(time.Now()).Lines(), "; "); !strings.Contains(got, want) {
+			t.Errorf("%s; want %q", got, want)
+		}
+	}
+}
+
+// TestSpread checks that machines with one schedule start at different times, each always at its own.
+func TestSpread(t *testing.T) {
+	firsts, offsets := map[string]bool{}, map[string]bool{}
+	const machines = 20
+	for i := range machines {
+		synctest.Test(t, func(t *testing.T) {
+			m := newServer(t)
+			must(t, errors.Join(os.MkdirAll(filepath.Dir(m.path(idPath)), 0o700), os.WriteFile(m.path(idPath), fmt.Appendf(nil, "%032x\n", i), 0o600)))
+			at := strings.Fields(run(t, m, day+3*time.Hour, 0, true))
+			if len(at) != 3 || at[0] >= "1/00:00:30" || at[1] < "1/02:00:00" || at[1] >= "1/02:15:00" || at[1][1:] != at[2][1:] {
+				t.Fatalf("attempts at %v; want one within 30 s, and one each day at the same time within 15 minutes", at)
+			}
+			firsts[at[0]], offsets[at[1]] = true, true
+		})
+	}
+	if len(firsts) < machines/2 || len(offsets) < machines-2 {
+		t.Errorf("%d machines begin at %v, and go on at %v", machines, firsts, offsets)
 	}
 }
 

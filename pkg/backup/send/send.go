@@ -25,6 +25,8 @@ type Sender struct {
 	Config *config.Config
 	// Write streams a backup to w.
 	Write func(ctx context.Context, w io.Writer, to backup.Keys) (backup.Summary, error)
+	// NewCluster says that this cluster's backups supersede those that another one has left at the target.
+	NewCluster bool
 }
 
 func (s Sender) machine() schedule.Machine {
@@ -39,7 +41,7 @@ func (s Sender) Send(ctx context.Context) (*status.SentBackup, error) {
 		return nil, target.ErrNone
 	}
 	if machine.Status(time.Now()).NothingToSend {
-		return nil, errors.New("there is nothing to send: no volume on this agent has opted in; see `cairnctl help backup`")
+		return nil, errors.New("there is nothing to send: this agent has no claim and no static pod to back up; see `cairnctl help backup`")
 	}
 	lock, err := machine.Lock()
 	if err != nil {
@@ -79,6 +81,12 @@ func (s Sender) deliver(ctx context.Context, t target.Target, record schedule.Re
 	}
 	sweepErr := t.Sweep(ctx, record.Installation) // first, because the leftovers may be what fills the target
 	sent := &status.SentBackup{Name: target.Name(host, now, record.Installation, record.Count+1), Target: machine.Config.Target(), Time: now}
+	if sent.Predecessor, err = s.predecessor(ctx, t, record); err != nil {
+		return nil, err
+	}
+	if sent.Predecessor != "" {
+		sent.Name = target.AsidePrefix + sent.Name
+	}
 	var summary backup.Summary
 	if err := t.Put(ctx, sent.Name, func(w io.Writer) (err error) {
 		recipients, passphrase := s.Config.BackupKeys()
@@ -87,7 +95,15 @@ func (s Sender) deliver(ctx context.Context, t target.Target, record schedule.Re
 	}); err != nil {
 		return nil, err
 	}
-	sent.Bytes, sent.Warnings = summary.Bytes, summary.Warnings
+	sent.Bytes, sent.Warnings, sent.LeftOut, sent.Recipients = summary.Bytes, summary.Warnings, summary.LeftOut, summary.Recipients
+	for _, v := range summary.Volumes {
+		sent.Claims = append(sent.Claims, v.String())
+	}
+	if machine.Server && sent.Predecessor == "" {
+		if err := s.mark(ctx, t); err != nil { // each time, because a bucket's lifecycle rule may remove the mark
+			sent.Warnings = append(sent.Warnings, "a server that replaces this one may take its cluster for a new one: "+err.Error())
+		}
+	}
 	if summary.Incomplete {
 		sent.Warnings = append(sent.Warnings, "no older backup is removed until one has all volumes again")
 	}

@@ -34,7 +34,7 @@ type Machine struct {
 
 // Choice is what a restore takes from a backup.
 type Choice struct {
-	// Cluster says that the machine becomes a server of the backup's cluster. If it is false, only Volumes are restored.
+	// Cluster says that the machine becomes a server of the backup's cluster. If it is false, only Volumes and StaticPods are restored.
 	Cluster bool
 	// IsNew says that the machine is no server of that cluster yet.
 	IsNew bool
@@ -43,7 +43,7 @@ type Choice struct {
 	// Membership replaces the machine's, unless it is nil.
 	Membership *membership.Membership
 
-	Keys, Config, Manifests, Static bool
+	Keys, Config, Manifests, Static, StaticPods bool
 
 	Volumes []backup.Volume
 	// Notes tell the owner what stays out, and why.
@@ -52,7 +52,7 @@ type Choice struct {
 
 // Choose decides what the machine takes from a backup, or says why it cannot restore it. It changes nothing.
 //
-// All servers share the store and the keys. The configuration, the manifests and the volumes belong to the server that made the
+// All servers share the store and the keys. The configuration, manifests, static pods and volumes belong to the server that made the
 // backup. A machine gets those if it has that server's name, or if it is new and takes that server's place under another name.
 // An agent's backup is for a machine of that agent's name, unless the request is VolumesOnly.
 func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
@@ -78,10 +78,11 @@ func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 	c := Choice{
 		Cluster: true, IsNew: isNew, Join: r.Join,
 		// A server keeps its CAs, which its agents trust, if they were rotated since the backup.
-		Keys:      isNew || m.Keys.Check() != nil,
-		Config:    isNew && isMaker && !r.KeepConfig,
-		Manifests: isMaker,
-		Static:    isNew || isMaker,
+		Keys:       isNew || m.Keys.Check() != nil,
+		Config:     isNew && isMaker && !r.KeepConfig,
+		Manifests:  isMaker,
+		Static:     isNew || isMaker,
+		StaticPods: isMaker && len(b.Header.StaticPods) > 0,
 	}
 	switch {
 	case r.Join != "":
@@ -127,12 +128,12 @@ func chooseVolumesOnly(h backup.Header, m Machine, r Request) (Choice, error) {
 	if r.Join != "" {
 		return Choice{}, errors.New("--join needs a server's backup, and does not go with --volumes-only")
 	}
-	var c Choice
+	c := Choice{StaticPods: !r.VolumesOnly && len(h.StaticPods) > 0}
 	for _, v := range h.Volumes {
 		c.addVolume(v, m, r)
 	}
 	switch {
-	case len(c.Volumes) > 0:
+	case len(c.Volumes) > 0 || c.StaticPods:
 		return c, nil
 	case len(c.Notes) > 0:
 		return c, errors.New(c.Notes[0])
@@ -165,6 +166,7 @@ func (c Choice) paths() []string {
 	}
 	add(c.Cluster, storeDir)
 	add(c.Config, configFile)
+	add(c.StaticPods, backup.StaticPodsDir)
 	if c.IsNew {
 		return append(paths, "server", "node") // as a whole: the rest in them is another cluster's
 	}

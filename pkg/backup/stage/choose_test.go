@@ -101,6 +101,32 @@ func TestChoose(t *testing.T) {
 	}
 }
 
+func TestChooseStaticPods(t *testing.T) {
+	keys, pods := newKeys(t), []string{"scale.yaml"}
+	for _, tt := range []struct {
+		name, machine string
+		header        backup.Header
+		request       Request
+		want          bool
+	}{
+		{"the server that made it", "a", backup.Header{Cluster: true, StaticPods: pods}, Request{}, true},
+		{"another server", "b", backup.Header{Cluster: true, StaticPods: pods}, Request{}, false},
+		{"a backup without any leaves the machine's alone", "a", backup.Header{Cluster: true}, Request{}, false},
+		{"an agent with nothing else", "a", backup.Header{StaticPods: pods}, Request{}, true},
+		{"volumes only", "a", backup.Header{StaticPods: pods, Volumes: []backup.Volume{{}}}, Request{VolumesOnly: true}, false},
+	} {
+		tt.header.Node, tt.header.Members = "a", []backup.Member{{Name: "a"}, {Name: "b"}}
+		b := &backup.Reader{Header: tt.header, Keys: keys, Membership: new(membership.Membership)}
+		c, err := Choose(b, Machine{Name: tt.machine, HasDir: func(string) bool { return true }}, tt.request)
+		if got := slices.Contains(c.paths(), backup.StaticPodsDir); got != tt.want || err != nil {
+			t.Errorf("%s: it replaces %v, %v; want the static pods: %v", tt.name, c.paths(), err, tt.want)
+		}
+	}
+	if want := layout.StateDir + "/" + backup.StaticPodsDir; layout.StaticPodDir != want {
+		t.Errorf("the kubelet reads %s, and a restore writes %s", layout.StaticPodDir, want)
+	}
+}
+
 func describe(c Choice, err error) string {
 	if err != nil {
 		return "error: " + err.Error()

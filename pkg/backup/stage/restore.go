@@ -96,7 +96,7 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 		}
 	}
 	result := Result{Backup: b.Header, Cluster: c.Cluster, Volumes: c.Volumes, Notes: c.Notes, Others: c.mustJoin(b.Header.Members, m.Name)}
-	if c.Cluster {
+	if len(plan.Paths) > 0 {
 		result.Replaced = plan.Replaced()
 	}
 	return result, nil

@@ -9,6 +9,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"io/fs"
 	"strings"
 	"time"
 
@@ -133,13 +134,39 @@ func (u *upload) complete() error {
 func (b bucket) List(ctx context.Context) (all []File, err error) {
 	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix}) {
 		if object.Err != nil {
-			return nil, fmt.Errorf("list bucket %s: %w", b.name, object.Err)
+			return nil, b.listError(object.Err)
 		}
 		if f, ok := parse(strings.TrimPrefix(object.Key, b.prefix), object.Size); ok {
 			all = append(all, f)
 		}
 	}
 	return all, ctx.Err()
+}
+
+// listError wraps fs.ErrPermission if the machine lacks the right to list the bucket.
+func (b bucket) listError(err error) error {
+	if minio.ToErrorResponse(err).Code == minio.AccessDenied {
+		err = fs.ErrPermission
+	}
+	return fmt.Errorf("list bucket %s: %w", b.name, err)
+}
+
+func (b bucket) Mark(ctx context.Context, cluster string) error {
+	md := md5.Sum([]byte(markText))
+	_, err := b.client.PutObject(ctx, b.name, b.prefix+markPrefix+cluster, strings.NewReader(markText), int64(len(markText)),
+		base64.StdEncoding.EncodeToString(md[:]), "", minio.PutObjectOptions{DisableContentSha256: true})
+	return err
+}
+
+// Marked lists the bucket, because a machine needs no right to read from it.
+func (b bucket) Marked(ctx context.Context, cluster string) (bool, error) {
+	for object := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + markPrefix + cluster}) {
+		if object.Err != nil {
+			return false, b.listError(object.Err)
+		}
+		return true, nil
+	}
+	return false, ctx.Err()
 }
 
 func (b bucket) Get(ctx context.Context, name string, w io.Writer) error {

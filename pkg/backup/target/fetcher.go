@@ -12,12 +12,17 @@ type Fetcher struct {
 
 // Choose returns the backup to fetch for a machine with the configuration c, and the newest of each other installation that it passed over.
 func (f Fetcher) Choose(all []File, c *config.Config) (chosen File, others []File, err error) {
-	node := c.Hostname
-	if node == "" || c.Cairn.Cluster.UniqueName { // each installation has made up a name of its own
+	node := FixedName(c)
+	if node == "" && f.Replacement == "" {
 		node = f.Node
-		if f.Replacement != "" {
-			node = ""
-		}
 	}
 	return Choose(all, node, f.Replacement)
+}
+
+// FixedName returns the name of each machine with the configuration c, or "" if each installation makes up a name of its own.
+func FixedName(c *config.Config) string {
+	if c.Cairn.Cluster.UniqueName {
+		return ""
+	}
+	return c.Hostname
 }

@@ -1,6 +1,7 @@
 package target
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/cairn-os/cairn/pkg/backup/limit"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
@@ -22,6 +24,7 @@ const (
 // folder is a Target in a directory.
 type folder struct {
 	dir      string
+	rate     int64 // of Put, in bytes per second; 0: no limit
 	progress func()
 }
 
@@ -34,7 +37,9 @@ func (d folder) Put(ctx context.Context, name string, write func(io.Writer) erro
 	if err != nil {
 		return err
 	}
-	if err = write(&flusher{ctx: ctx, file: file, progress: d.progress}); err == nil {
+	// A file server gets the data when they are flushed, so with a limit that happens each second.
+	flushing := &flusher{ctx: ctx, file: file, every: min(cmp.Or(d.rate, flushEvery), flushEvery), progress: d.progress}
+	if err = write(limit.Rate(ctx, flushing, d.rate)); err == nil {
 		err = file.Sync()
 	}
 	if closed := file.Close(); err == nil {
@@ -58,7 +63,8 @@ type flusher struct {
 	ctx      context.Context
 	file     *os.File
 	progress func()
-	dirty    int
+	every    int64 // bytes
+	dirty    int64
 }
 
 func (f *flusher) Write(p []byte) (int, error) {
@@ -66,7 +72,7 @@ func (f *flusher) Write(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := f.file.Write(p)
-	if f.dirty += n; err == nil && f.dirty >= flushEvery {
+	if f.dirty += int64(n); err == nil && f.dirty >= f.every {
 		f.dirty, err = 0, f.file.Sync()
 	}
 	f.progress()
@@ -117,6 +123,18 @@ func (d folder) Sweep(ctx context.Context, installation string) error {
 	return err
 }
 
+func (d folder) Mark(_ context.Context, cluster string) error {
+	return os.WriteFile(filepath.Join(d.dir, markPrefix+cluster), []byte(markText), 0o600)
+}
+
+func (d folder) Marked(_ context.Context, cluster string) (bool, error) {
+	_, err := os.Stat(filepath.Join(d.dir, markPrefix+cluster))
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
 // Fetch copies a backup from t to a new file at path. The file appears only when it is complete.
 func Fetch(ctx context.Context, t Target, name, path string) error {
 	if _, err := os.Lstat(path); err == nil {
@@ -125,5 +143,7 @@ func Fetch(ctx context.Context, t Target, name, path string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Create(path, func(f *os.File) error { return t.Get(ctx, name, &flusher{ctx: ctx, file: f, progress: func() {}}) })
+	return atomicfile.Create(path, func(f *os.File) error {
+		return t.Get(ctx, name, &flusher{ctx: ctx, file: f, every: flushEvery, progress: func() {}})
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/config"
@@ -29,7 +30,16 @@ type Target interface {
 	Remove(ctx context.Context, name string) error
 	// Sweep removes what an installation's Put left when it was cut off. No Put of that installation may be running.
 	Sweep(ctx context.Context, installation string) error
+	// Mark leaves a small file which says that the cluster with that ID sends its backups here. Marked reports whether there is one.
+	Mark(ctx context.Context, cluster string) error
+	Marked(ctx context.Context, cluster string) (bool, error)
 }
+
+// markPrefix and the ID of a cluster are the name of its mark.
+const (
+	markPrefix = ".cairn-cluster-"
+	markText   = "A cluster sends its backups here. Its servers tell by this file that they are not blank replacements.\n"
+)
 
 // ErrNone says that no target is configured.
 var ErrNone = errors.New("cairn.backup has no target; see `cairnctl help backup-schedule`")
@@ -40,7 +50,7 @@ func Open(c *config.Config, progress func()) (Target, error) {
 	case !b.HasTarget():
 		return nil, ErrNone
 	case b.Folder != "":
-		return folder{b.Folder, progress}, nil
+		return folder{dir: b.Folder, rate: b.RateLimit(), progress: progress}, nil
 	}
 	return openBucket(c, progress)
 }
@@ -55,7 +65,12 @@ type File struct {
 	// copied to the target has neither.
 	Installation string `json:"installation,omitempty"`
 	Number       int    `json:"number,omitempty"`
+	// SetAside says that the name begins with AsidePrefix.
+	SetAside bool `json:"set_aside,omitempty"`
 }
+
+// AsidePrefix precedes the Name of a backup that must not pass for the newest: that of a blank replacement's cluster.
+const AsidePrefix = "aside-"
 
 const timeLayout = "20060102T150405Z"
 
@@ -68,19 +83,28 @@ func Name(node string, t time.Time, installation string, number int) string {
 
 // parse reads the name of a backup. It returns false for any other file.
 func parse(name string, size int64) (File, bool) {
-	m := fileName.FindStringSubmatch(name)
+	plain, aside := strings.CutPrefix(name, AsidePrefix)
+	m := fileName.FindStringSubmatch(plain)
 	if m == nil {
 		return File{}, false
 	}
 	t, err := time.Parse(timeLayout, m[2])
 	number, _ := strconv.Atoi(m[4]) // 0 if there is none
-	return File{Name: name, Node: m[1], Time: t, Bytes: size, Installation: m[3], Number: number}, err == nil
+	return File{Name: name, Node: m[1], Time: t, Bytes: size, Installation: m[3], Number: number, SetAside: aside}, err == nil
 }
 
 // madeBy reports whether name is that of a backup of an installation.
 func madeBy(name, installation string) bool {
 	f, ok := parse(name, 0)
 	return ok && f.Installation == installation
+}
+
+// Compare orders backups for a list: the oldest first, and those that were set aside before all others.
+func Compare(a, b File) int {
+	if a.SetAside != b.SetAside {
+		return cmp.Compare(a.Name, b.Name) // AsidePrefix comes before "cairn-"
+	}
+	return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Name, b.Name))
 }
 
 // byAge orders the backups of one installation, the oldest first. The number decides, because a clock may have been wrong.
@@ -120,10 +144,41 @@ func expired(all []File, newest string, keep int) []File {
 // considered. It prefers backups with that node's name. Without any, or if node is "", the target must hold those of a single node.
 //
 // replacement is the installation of a machine that may just have replaced a dead one, or "". Its backups hold an empty cluster
-// then, so those of another installation come first.
+// then, so those of another installation come first. Backups that were set aside come last.
 func Choose(all []File, node, replacement string) (chosen File, others []File, err error) {
-	var own, foreign []File
+	var regular, aside []File
 	for _, f := range newestOfEach(all) {
+		if f.SetAside {
+			aside = append(aside, f)
+		} else {
+			regular = append(regular, f)
+		}
+	}
+	if len(regular) == 0 {
+		return choose(aside, node, replacement)
+	}
+	chosen, others, err = choose(regular, node, replacement)
+	return chosen, append(aside, others...), err
+}
+
+// Predecessor returns the newest backup that a server may have been set up to restore: one by another installation with the name node, or
+// with any name if node is "". There is none for an installation that has a regular backup at the target.
+func Predecessor(all []File, node, installation string) (File, bool) {
+	if slices.ContainsFunc(all, func(f File) bool { return f.Installation == installation && !f.SetAside }) {
+		return File{}, false
+	}
+	for _, f := range newestOfEach(all) {
+		if !f.SetAside && (node == "" || f.Node == node) {
+			return f, true
+		}
+	}
+	return File{}, false
+}
+
+// choose is Choose among the newest backups of some installations.
+func choose(newest []File, node, replacement string) (chosen File, others []File, err error) {
+	var own, foreign []File
+	for _, f := range newest {
 		if replacement != "" && f.Installation == replacement {
 			own = append(own, f)
 		} else {

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 func must(t *testing.T, err error) {
@@ -27,7 +29,7 @@ func on(day int, node, installation string, number int) string {
 }
 
 func folderWith(t *testing.T, names ...string) folder {
-	d := folder{t.TempDir(), func() {}}
+	d := folder{dir: t.TempDir(), progress: func() {}}
 	for _, name := range names {
 		must(t, os.WriteFile(filepath.Join(d.dir, name), nil, 0o600))
 	}
@@ -53,15 +55,16 @@ func TestPrune(t *testing.T) {
 		keep       int
 		stay, gone []string
 	}{
-		"fewer than the retention": {3, []string{newest, on(19, "till", mine, 9)}, nil},
-		"the oldest go":            {2, []string{newest, on(19, "till", mine, 9)}, []string{on(18, "till", mine, 8), on(1, "till", mine, 1)}},
-		"only the new one":         {1, []string{newest}, []string{on(19, "till", mine, 9)}},
-		"a dead machine's stay":    {1, []string{newest, on(1, "till", dead, 1), on(2, "till", dead, 2)}, nil},
-		"other files stay":         {1, []string{newest, on(1, "till-2", other, 1), "cairn-till-20261201T000000Z.age", on(1, "till", mine, 1) + ".keep"}, nil},
-		"an earlier name":          {1, []string{newest}, []string{on(1, "old-name", mine, 1)}},
-		"a clock that was wrong":   {2, []string{newest, on(1, "till", mine, 9)}, []string{on(31, "till", mine, 8)}},
-		"the new one looks oldest": {1, []string{newest}, []string{on(31, "till", mine, 11)}},
-		"the new one is missing":   {1, []string{on(18, "till", mine, 8), on(19, "till", mine, 9)}, nil},
+		"fewer than the retention":  {3, []string{newest, on(19, "till", mine, 9)}, nil},
+		"the oldest go":             {2, []string{newest, on(19, "till", mine, 9)}, []string{on(18, "till", mine, 8), on(1, "till", mine, 1)}},
+		"only the new one":          {1, []string{newest}, []string{on(19, "till", mine, 9)}},
+		"a dead machine's stay":     {1, []string{newest, on(1, "till", dead, 1), on(2, "till", dead, 2)}, nil},
+		"other files stay":          {1, []string{newest, on(1, "till-2", other, 1), "cairn-till-20261201T000000Z.age", on(1, "till", mine, 1) + ".keep"}, nil},
+		"those that were set aside": {1, []string{newest}, []string{AsidePrefix + on(1, "till", mine, 1)}},
+		"an earlier name":           {1, []string{newest}, []string{on(1, "old-name", mine, 1)}},
+		"a clock that was wrong":    {2, []string{newest, on(1, "till", mine, 9)}, []string{on(31, "till", mine, 8)}},
+		"the new one looks oldest":  {1, []string{newest}, []string{on(31, "till", mine, 11)}},
+		"the new one is missing":    {1, []string{on(18, "till", mine, 8), on(19, "till", mine, 9)}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := folderWith(t, slices.Concat(tt.stay, tt.gone)...)
@@ -84,14 +87,17 @@ func TestChoose(t *testing.T) {
 		files                   []string
 		node, replacement, want string
 	}{
-		"the newest":                  {[]string{own, old, neighbour}, "till", "", own},
-		"a clock that was wrong":      {[]string{old, on(31, "till", dead, 6)}, "till", "", old},
-		"a replacement":               {[]string{own, old, neighbour}, "till", mine, old},
-		"a new machine":               {[]string{own, neighbour}, "till", mine, own},
-		"a replacement with any name": {[]string{on(20, "cairn-3fa91c", mine, 1), old}, "", mine, old},
-		"another name":                {[]string{old}, "spare", "", old},
-		"several machines":            {[]string{old, neighbour}, "spare", "", ""},
-		"none":                        {[]string{"notes"}, "till", "", ""},
+		"the newest":                          {[]string{own, old, neighbour}, "till", "", own},
+		"a clock that was wrong":              {[]string{old, on(31, "till", dead, 6)}, "till", "", old},
+		"a replacement":                       {[]string{own, old, neighbour}, "till", mine, old},
+		"a workstation, after a blank server": {[]string{AsidePrefix + own, old, neighbour}, "till", "", old},
+		"only one that was set aside":         {[]string{AsidePrefix + own}, "till", "", AsidePrefix + own},
+		"a new cluster that goes on":          {[]string{AsidePrefix + own, on(22, "till", mine, 2), old}, "till", "", on(22, "till", mine, 2)},
+		"a new machine":                       {[]string{own, neighbour}, "till", mine, own},
+		"a replacement with any name":         {[]string{on(20, "cairn-3fa91c", mine, 1), old}, "", mine, old},
+		"another name":                        {[]string{old}, "spare", "", old},
+		"several machines":                    {[]string{old, neighbour}, "spare", "", ""},
+		"none":                                {[]string{"notes"}, "till", "", ""},
 	} {
 		all, err := folderWith(t, tt.files...).List(t.Context())
 		must(t, err)
@@ -99,6 +105,20 @@ func TestChoose(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", name, got.Name, err, tt.want)
 		}
 	}
+}
+
+func TestFolderRateLimit(t *testing.T) {
+	c := new(config.Config)
+	c.Cairn.Backup = config.Backup{Folder: t.TempDir(), RateLimitText: "10kB"}
+	synctest.Test(t, func(t *testing.T) {
+		d, err := Open(c, func() {})
+		must(t, err)
+		begin := time.Now()
+		must(t, d.Put(t.Context(), on(1, "till", mine, 1), func(w io.Writer) error { _, err := w.Write(make([]byte, 50_000)); return err }))
+		if took := time.Since(begin).Round(time.Second); took != 5*time.Second {
+			t.Errorf("the copy to a folder took %v; want 5s", took)
+		}
+	})
 }
 
 func TestCutCopy(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/backup/limit"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
@@ -37,7 +39,8 @@ func newTransport(c *config.Config, progress func()) (*http.Transport, error) {
 			if err != nil {
 				return nil, err
 			}
-			return watchedConn{conn, progress}, nil
+			watched := watchedConn{conn, progress}
+			return pacedConn{watched, limit.Rate(context.WithoutCancel(ctx), watched, c.Cairn.Backup.RateLimit())}, nil
 		},
 	}
 	if s3.Proxy != "" {
@@ -69,6 +72,14 @@ func trustedCAs(c *config.Config) (*x509.CertPool, error) {
 	}
 	return pool, err
 }
+
+// pacedConn writes through the rate limit. A limit before the upload's buffer would let each part leave at full speed.
+type pacedConn struct {
+	net.Conn
+	paced io.Writer
+}
+
+func (c pacedConn) Write(p []byte) (int, error) { return c.paced.Write(p) }
 
 // watchedConn fails when nothing has moved in either direction for silenceLimit.
 type watchedConn struct {

@@ -27,6 +27,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/backup/limit"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 )
 
 const (
@@ -38,6 +40,9 @@ const (
 	pauseLimit = 5 * time.Minute
 	// pauses is how often Capture tries to find the volumes still. A container may start while the others are paused.
 	pauses = 3
+
+	// optOut is the remedy for a volume that cannot be copied.
+	optOut = "to leave a claim out, annotate it with " + volumes.BackupAnnotation + "=false"
 )
 
 // errChanged says that a volume was written while its containers were paused.
@@ -92,8 +97,9 @@ func (c Capture) catchUp(ctx context.Context, w *tar.Writer, trees []*tree) (pau
 		return 0, err
 	}
 	start := time.Now()
-	err = spoolChanges(ctx, spool, trees)
+	err = spoolChanges(ctx, limit.Room(spool), trees)
 	if err != nil && !errors.Is(err, errChanged) {
+		err = fmt.Errorf("%w; %s", err, optOut)
 		return time.Since(start), errors.Join(err, spool.Truncate(0), resume()) // the pods need the room if the disk is full
 	}
 	paused = time.Since(start)
@@ -109,7 +115,7 @@ func (c Capture) catchUp(ctx context.Context, w *tar.Writer, trees []*tree) (pau
 // spoolChanges writes the changes of all trees to spool, and checks that nothing has changed meanwhile.
 func spoolChanges(ctx context.Context, spool io.Writer, trees []*tree) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, pauseLimit,
-		fmt.Errorf("copying the files that are being written takes more than %v, and its pods are paused meanwhile; use Velero for this volume", pauseLimit))
+		fmt.Errorf("copying the files that are being written takes more than %v, and its pods are paused meanwhile", pauseLimit))
 	defer cancel()
 	compressed, err := zstd.NewWriter(spool, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 	if err != nil {

@@ -219,13 +219,20 @@ func (d *diagnosis) upgrades() {
 	}
 }
 
-// backups finds fault only with backups that the owner has configured.
+// backups finds errors only in backups that the owner has configured.
 func (d *diagnosis) backups() {
 	switch b := d.Backup; {
-	case b == nil:
+	case b == nil || b.NothingToSend:
+	case b.Target == "" && b.Last != nil:
+		d.add(problem.BackupTargetRemoved.New("", "backups to %s have stopped, because cairn.backup has no target any more: %s", b.Last.Target, b.age()))
+	case b.Target == "":
+		d.add(problem.BackupNotConfigured.New("", "this machine sends no backups, because cairn.backup has no target"))
 	case b.Error != "":
 		d.add(problem.BackupFailed.New("", "the backup to %s failed: %s", b.Target, b.Error).From(d.now.Add(-b.FailingS.Duration())))
 	case b.Overdue:
 		d.add(problem.BackupOverdue.New("", "a backup is overdue: %s", b.age()))
+	case b.Last != nil && b.Last.Predecessor != "" && b.Last.Target == b.Target:
+		d.add(problem.BackupSetAside.New("", "this server has a new cluster, and sets its backups aside: %s holds %s of the cluster before",
+			b.Target, b.Last.Predecessor))
 	}
 }

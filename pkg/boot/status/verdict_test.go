@@ -70,7 +70,7 @@ func TestConclude(t *testing.T) {
 		{"no config", Status{Config: &Config{Idle: IdleWrong, Problem: "config.yaml:2: hostnam"}}, codes{problem.ConfigUnusable}, "joins no cluster"},
 		{"broken disk", Status{Node: node, DataDisk: "it has an error", DataDiskFailed: true}, codes{problem.DataDiskFailed}, "replace the disk"},
 		{"warnings come last", Status{
-			Drivers: &Drivers{Missing: []MissingDriver{{Set: "sound"}}}, DataDisk: "repaired", Rollback: "1.1", Backup: &Backup{Overdue: true},
+			Drivers: &Drivers{Missing: []MissingDriver{{Set: "sound"}}}, DataDisk: "repaired", Rollback: "1.1", Backup: &Backup{Target: "/usb", Overdue: true},
 		}, codes{problem.BackupOverdue, problem.DataDiskRepaired, problem.UpgradeRolledBack, problem.DriverMissing}, "overdue"},
 	} {
 		s := tt.status

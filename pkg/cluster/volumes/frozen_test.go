@@ -17,6 +17,15 @@ func TestFrozenList(t *testing.T) {
 	frozen.Same(t, sample, got)
 }
 
+func TestFrozenListOfOmissions(t *testing.T) {
+	const sample = "data/2.6/volumes-left-out.json"
+	got, err := Load(frozen.Place(t, sample, t.TempDir(), ListPath))
+	if err != nil || got.OtherClaims[0] != "default/nfs" || got.HostPaths[0] != "/data/menu" {
+		t.Errorf("Load = %+v, %v; want the claim default/nfs and the path /data/menu", got, err)
+	}
+	frozen.Same(t, sample, got)
+}
+
 func TestFrozenClaim(t *testing.T) {
 	const sample = "data/2.0/claim.json"
 	dir := t.TempDir()

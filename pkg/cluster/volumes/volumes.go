@@ -23,7 +23,7 @@ const (
 	ListPath = layout.NodeDir + "/volumes.json"
 	// Provisioner is the name of the provisioner, as in k3s.
 	Provisioner = "rancher.io/local-path"
-	// BackupAnnotation puts a claim's files into backups if its value is "true".
+	// BackupAnnotation keeps a claim's files out of backups if its value is "false".
 	BackupAnnotation = "cairn-os.io/backup"
 )
 
@@ -34,7 +34,7 @@ type Volume struct {
 	Claim     string `json:"claim"`
 	Node      string `json:"node"`
 	Path      string `json:"path"`             // of its directory on Node
-	Backup    bool   `json:"backup,omitempty"` // its claim has BackupAnnotation
+	Backup    bool   `json:"backup,omitempty"` // its claim has not opted out by BackupAnnotation
 	// NodeGone says that the cluster has no Node of that name. Only servers find that out.
 	NodeGone bool `json:"nodeGone,omitempty"`
 }
@@ -77,6 +77,10 @@ type List struct {
 	Dirs []string `json:"dirs,omitempty"`
 	// Warnings name the claims whose BackupAnnotation has no effect.
 	Warnings []string `json:"warnings,omitempty"`
+	// OtherClaims are the bound claims whose volumes are not of local-path, as NAMESPACE/CLAIM. An agent lists those on itself.
+	OtherClaims []string `json:"otherClaims,omitempty"`
+	// HostPaths are the places for the owner's files that pods on this machine mount.
+	HostPaths []string `json:"hostPaths,omitempty"`
 }
 
 // Load reads the List at path. The error wraps fs.ErrNotExist if the node has never written one.

@@ -18,7 +18,9 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/create"
-	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/backup/limit"
+	"github.com/cairn-os/cairn/pkg/backup/target"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
@@ -27,22 +29,22 @@ import (
 )
 
 const backupLong = `Write one encrypted file with all that the cluster is: the store, the key of Secrets, the CAs, the key of service
-accounts, manifests, static charts, this machine's configuration, and its volumes whose claims have the annotation
-cairn-os.io/backup=true. "cairnctl restore" brings the cluster back from it, also on a new machine.
+accounts, manifests, static charts, this machine's configuration, its static pods, and its local-path volumes. A claim stays
+out if it has the annotation cairn-os.io/backup=false. "cairnctl restore" brings the cluster back, also on a new machine.
 
 Without --output-file the backup goes to /var/tmp. Copy it off this machine, and keep its key in another place.
 
 The backup is encrypted with age. Without flags it uses cairn.backup.recipients or cairn.backup.passphrase, or else your keys
 in ssh_authorized_keys. If there are none, it asks for a passphrase.
 
-On an agent the backup has only that machine's volumes and configuration. See "cairnctl help backup".`
+On an agent the backup has only that machine's volumes, static pods and configuration. See "cairnctl help backup".`
 
 // backupResult is a backup in a file.
 type backupResult struct {
 	backup.Summary
 	File string `json:"file"`
-	// NotOptedIn are the claims, as NAMESPACE/NAME, that have files on this machine and have not asked for backups.
-	NotOptedIn []string `json:"not_opted_in,omitempty"`
+	// OptedOut repeats the claims of that kind in LeftOut, as NAMESPACE/NAME.
+	OptedOut []string `json:"not_opted_in,omitempty"`
 	// ImageDirs are the directories to which the owner has copied container images. No backup has them.
 	ImageDirs []string `json:"image_dirs,omitempty"`
 }
@@ -59,9 +61,14 @@ func backupCommand(n node) *cobra.Command {
 	}
 	cmd.Flags().StringVar(&file, "output-file", "", "write it to `FILE`, which must not exist; - is standard output")
 	keys.add(cmd)
+	rateText := cmd.Flags().String("rate-limit", "", "write at most `RATE` a second, such as 500KiB or 2Mbit")
 	cmd.AddCommand(backupVerifyCommand())
 	cmd.AddCommand(targetCommands(n)...)
 	return show(cmd, func(ctx context.Context, _ []string) (r backupResult, err error) {
+		rate, err := parseRateFlag(*rateText)
+		if err != nil {
+			return r, err
+		}
 		cfg, err := n.effectiveConfig()
 		if err != nil {
 			return r, err
@@ -71,11 +78,16 @@ func backupCommand(n node) *cobra.Command {
 			return r, err
 		}
 		m := n.backedUp(cmd.ErrOrStderr())
-		r.NotOptedIn, r.ImageDirs = m.NotOptedIn(), m.ImageDirs()
+		r.ImageDirs = m.ImageDirs()
 		write := func(w io.Writer) (err error) {
 			meter := startMeter(cmd.ErrOrStderr(), "Written")
 			defer meter.stop()
-			r.Summary, err = m.Write(ctx, io.MultiWriter(w, meter), to)
+			r.Summary, err = m.Write(ctx, limit.Rate(ctx, io.MultiWriter(w, meter), rate), to)
+			for _, o := range r.LeftOut {
+				if o.Kind == status.OptedOut {
+					r.OptedOut = append(r.OptedOut, o.Name)
+				}
+			}
 			return err
 		}
 		if r.File = file; file == standardStream {
@@ -88,7 +100,15 @@ func backupCommand(n node) *cobra.Command {
 		}
 		hostname, _ := os.Hostname() // it cannot fail on Linux
 		r.File = cmp.Or(file, filepath.Join(n.root, layout.TempDir, backup.FileName(hostname, time.Now())))
-		return r, atomicfile.Create(r.File, func(f *os.File) error { return write(f) })
+		return r, atomicfile.Create(r.File, func(f *os.File) error {
+			if target.CheckAway(filepath.Dir(r.File), filepath.Join(n.root, layout.StateDir)) == nil {
+				return write(f)
+			}
+			if err := write(limit.Room(f)); !errors.Is(err, limit.ErrNoRoom) {
+				return err
+			}
+			return fmt.Errorf("%w; make room, or give --output-file with - or a file on another disk", limit.ErrNoRoom)
+		})
 	}, printBackup)
 }
 
@@ -105,12 +125,10 @@ func printBackup(w io.Writer, r backupResult) error {
 	for _, v := range r.Volumes {
 		fmt.Fprintf(w, "It has the files of the claim %s, %s.\n", v, mebibytes(v.UsedBytes))
 	}
-	for _, claim := range r.NotOptedIn {
-		fmt.Fprintf(w, "The files of the claim %s are not included.\n", claim)
+	for _, name := range r.StaticPods {
+		fmt.Fprintf(w, "It has the static pod %s.\n", name)
 	}
-	if len(r.Volumes) == 0 || len(r.NotOptedIn) > 0 {
-		fmt.Fprintf(w, "A volume is backed up only if its claim has the annotation %s=true.\n", volumes.BackupAnnotation)
-	}
+	printOmissions(w, r.LeftOut, r.Recipients)
 	for _, dir := range r.ImageDirs {
 		fmt.Fprintf(w, "The container images in %s are not included. Keep a copy of them for a restore.\n", dir)
 	}
@@ -131,6 +149,15 @@ func (n node) effectiveConfig() (*config.Config, error) {
 		return new(config.Config), nil
 	}
 	return cfg, explain(err)
+}
+
+// parseRateFlag returns the bytes per second of --rate-limit, or 0 if that is not given.
+func parseRateFlag(text string) (int64, error) {
+	n, err := config.ParseRate(text)
+	if err != nil && text != "" {
+		return 0, usageError{fmt.Errorf("--rate-limit %w", err)}
+	}
+	return n, nil
 }
 
 // keyFlags say who can decrypt a new backup.
@@ -156,6 +183,9 @@ func (f *keyFlags) choose(cmd *cobra.Command, cfg *config.Config) (backup.Keys, 
 	}
 	if keys.Recipients, keys.Passphrase = cfg.BackupKeys(); len(keys.Recipients) > 0 || keys.Passphrase != "" {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Encrypting to %s.\n", configuredKeys(cfg))
+		for _, key := range cfg.BackupRecipients().Skipped {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Not encrypting to %s.\n", key)
+		}
 		return keys, nil
 	}
 	if !isTerminal(cmd.InOrStdin()) {

@@ -5,50 +5,51 @@ package main
 import (
 	"errors"
 	"io"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/backup"
-	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/backup/stage"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
-func TestBackupWithoutVolumesSaysSo(t *testing.T) {
-	for _, all := range [][]backup.Volume{nil, {{Namespace: "shop", Claim: "db"}}} {
-		var r backupResult
-		r.Volumes = all
-		var out strings.Builder
-		if err := printBackup(&out, r); err != nil {
-			t.Fatal(err)
-		}
-		if says := strings.Contains(out.String(), volumes.BackupAnnotation); says != (all == nil) {
-			t.Errorf("with the volumes %v it prints:\n%s", all, &out)
+// TestOmissionsAreNamed checks each command that describes a backup.
+func TestOmissionsAreNamed(t *testing.T) {
+	for want, h := range map[string]backup.Header{
+		"Left out: claims that opted out: shop/cache.\nLeft out: host paths that pods mount: /data/menu.\nEncrypted to a passphrase.\n": {
+			LeftOut:    status.Omissions{{Kind: status.OptedOut, Name: "shop/cache"}, {Kind: status.HostPath, Name: "/data/menu"}},
+			Recipients: []string{"a passphrase"},
+		},
+		"Left out: claims without the annotation cairn-os.io/backup=true, static pods, host paths": {Release: "0.1.0"},
+	} {
+		var written, verified, restored strings.Builder
+		describeRestore(&restored, h, stage.Choice{})
+		err := errors.Join(printBackup(&written, backupResult{Summary: backup.Summary{Header: h}}), printVerified(&verified, backup.Verified{Header: h}))
+		for _, got := range []string{written.String(), verified.String(), restored.String()} {
+			if err != nil || !strings.Contains(got, want) {
+				t.Errorf("it prints\n%s%v; want %q", got, err, want)
+			}
 		}
 	}
 }
 
-func TestBackupNamesClaimsThatHaveNotOptedIn(t *testing.T) {
-	n := node{paths{root: t.TempDir()}}
-	list := volumes.List{Node: "a", Volumes: []volumes.Volume{
-		{Node: "a", Namespace: "shop", Claim: "db", Backup: true},
-		{Node: "a", Namespace: "shop", Claim: "receipts"},
-		{Node: "b", Namespace: "shop", Claim: "elsewhere"},
-		{Node: "old-name", Namespace: "shop", Claim: "logs", Path: volumes.Dir + "/logs"},
-	}}
-	if err := os.MkdirAll(n.root+volumes.Dir+"/logs", 0o700); err != nil {
-		t.Fatal(err)
+func TestBadRateLimit(t *testing.T) {
+	for _, args := range [][]string{{"backup", "--rate-limit", "500"}, {"backup", "send", "--rate-limit", "fast"}} {
+		if _, errs, code := cairnctl(t, paths{}, args...); code != exitUsage || !strings.Contains(errs, "such as 500KiB") {
+			t.Errorf("%v: exit %d, %s; want an example of a rate", args, code, errs)
+		}
 	}
-	if err := errors.Join(os.MkdirAll(filepath.Dir(n.root+volumes.ListPath), 0o700), list.Save(n.root+volumes.ListPath)); err != nil {
-		t.Fatal(err)
-	}
-	r := backupResult{NotOptedIn: n.backedUp(io.Discard).NotOptedIn()}
-	r.Volumes = []backup.Volume{{Namespace: "shop", Claim: "db"}}
-	var out strings.Builder
-	const want = "shop/receipts are not included.\nThe files of the claim shop/logs are not included.\nA volume is backed up only if"
-	if err := printBackup(&out, r); err != nil || len(r.NotOptedIn) != 2 || !strings.Contains(out.String(), want) {
-		t.Errorf("it prints\n%s%v; want only %q", &out, err, want)
+}
+
+func TestConfigCheckNamesRecipients(t *testing.T) {
+	root := t.TempDir()
+	plant(t, root, map[string]string{
+		"/a.yaml": "ssh_authorized_keys: ['github:ben', ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t ana]",
+	})
+	out, errs, _ := cairnctl(t, paths{}, "config", "check", root+"/a.yaml")
+	if out != "ok\n" || !strings.Contains(errs, "are encrypted to ssh-ed25519 SHA256:") || !strings.Contains(errs, "NOT encrypted to github:ben") {
+		t.Errorf("it prints %q and\n%s", out, errs)
 	}
 }
 
@@ -61,7 +62,7 @@ func TestBackupNamesImageDirs(t *testing.T) {
 		}
 		return strings.ReplaceAll(out.String(), root, "")
 	}
-	if got := printed(); strings.Contains(got, "images") {
+	if got := printed(); strings.Contains(got, "images in") {
 		t.Errorf("without archives it prints\n%s", got)
 	}
 	for _, dir := range []string{"/var/lib/cairn/images", sources.System + "/seed/images"} {

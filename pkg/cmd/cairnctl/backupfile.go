@@ -15,8 +15,10 @@ import (
 	"golang.org/x/term"
 
 	"github.com/cairn-os/cairn/pkg/backup"
+	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/table"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // standardStream is the file name that stands for standard input or output.
@@ -50,16 +52,18 @@ func backupVerifyCommand() *cobra.Command {
 
 func printVerified(w io.Writer, v backup.Verified) error {
 	if v.Incomplete {
-		fmt.Fprint(w, "This backup can be restored, but IT LACKS VOLUMES that opted in.\n\n")
+		fmt.Fprintln(w, "This backup can be restored, but IT LACKS VOLUMES that it should have.")
 	} else {
-		fmt.Fprint(w, "This backup can be restored.\n\n")
+		fmt.Fprintln(w, "This backup can be restored, without what it leaves out.")
 	}
+	printOmissions(w, v.LeftOut, v.Recipients)
+	fmt.Fprintln(w)
 	t := table.New(w)
 	table.Printf(t, "Made\t%s on %s\n", v.Time.Format(time.RFC3339), v.Node)
 	table.Printf(t, "Release\t%s, Kubernetes %s\n", v.Release, v.Kubernetes)
 	switch {
 	case !v.Cluster:
-		fmt.Fprint(t, "Store\tnone: this is an agent's backup, with its volumes only\n")
+		fmt.Fprint(t, "Store\tnone: this is an agent's backup, with its volumes and static pods only\n")
 	case v.StoreBytes == 0:
 		fmt.Fprint(t, "Store\tnone: the cluster has an external datastore, which needs its own backup\n")
 	default:
@@ -73,13 +77,26 @@ func printVerified(w io.Writer, v backup.Verified) error {
 	for _, volume := range v.Volumes {
 		table.Printf(t, "Claim\t%s, %s\n", volume, mebibytes(volume.UsedBytes))
 	}
+	for _, name := range v.StaticPods {
+		table.Printf(t, "Static pod\t%s\n", name)
+	}
 	for _, warning := range v.Warnings {
 		table.Printf(t, "Warning\t%s\n", warning)
 	}
-	if len(v.Volumes)+len(v.Warnings) == 0 {
-		fmt.Fprint(t, "Claims\tnone: see `cairnctl help backup` for how a claim opts in\n")
+	if len(v.Volumes) == 0 {
+		fmt.Fprint(t, "Claims\tnone\n")
 	}
 	return t.Flush()
+}
+
+// printOmissions prints what a backup lacks, and who can decrypt it.
+func printOmissions(w io.Writer, leftOut status.Omissions, recipients []string) {
+	for _, line := range leftOut.Lines(len(leftOut)) {
+		fmt.Fprintf(w, "Left out: %s.\n", line)
+	}
+	for _, name := range recipients {
+		fmt.Fprintf(w, "Encrypted to %s.\n", problem.Printable(name))
+	}
 }
 
 func keyFileFlag(cmd *cobra.Command) *string {

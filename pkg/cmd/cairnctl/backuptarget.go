@@ -21,8 +21,8 @@ import (
 
 const fetchLong = `Copy a backup from the target of cairn.backup to a file, and print the file's path. It needs nothing but the config file.
 
-Without NAME it takes the newest backup with this machine's name. A machine that began to send backups less than a week ago may
-be the replacement of a dead one, so it prefers the backups of its predecessor.`
+Without NAME it takes the newest backup with this machine's name, but none that a blank replacement has set aside. A machine
+that began to send backups less than a week ago may be the replacement of a dead one, so it prefers the backups of its predecessor.`
 
 // targetFlag adds --config to cmd. The function that it returns reads those files, or else the machine's configuration.
 func targetFlag(cmd *cobra.Command, root string) func() (*config.Config, target.Target, error) {
@@ -69,7 +69,7 @@ func listBackupsCommand(root string) *cobra.Command {
 			return nil, err
 		}
 		all, err := t.List(ctx)
-		slices.SortFunc(all, func(a, b target.File) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Name, b.Name)) })
+		slices.SortFunc(all, target.Compare)
 		return append([]target.File{}, all...), err
 	}, func(w io.Writer, all []target.File) error {
 		if len(all) == 0 {

@@ -25,6 +25,8 @@ type checked struct {
 	OK       bool     `json:"ok"`
 	Problems []string `json:"problems,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
+	// BackupRecipients can decrypt the machine's backups.
+	BackupRecipients config.Recipients `json:"backup_recipients,omitzero"`
 }
 
 func checkConfigCommand(root string) *cobra.Command {
@@ -43,7 +45,10 @@ func checkConfigCommand(root string) *cobra.Command {
 			return c, err
 		}
 		c.Warnings = append(c.Warnings, config.Warnings(all).Lines()...)
-		_, _, err = config.Merge(all)
+		merged, _, err := config.Merge(all)
+		if err == nil && merged.EffectiveRole() != config.RoleWitness {
+			c.BackupRecipients = merged.BackupRecipients()
+		}
 		problems, ok := errors.AsType[config.Problems](err)
 		if !ok && err != nil {
 			return c, err
@@ -63,6 +68,9 @@ func checkConfigCommand(root string) *cobra.Command {
 		warn(cmd, c.Warnings)
 		if !c.OK {
 			return printLines(cmd.ErrOrStderr(), c.Problems)
+		}
+		for _, line := range c.BackupRecipients.Lines() {
+			fmt.Fprintln(cmd.ErrOrStderr(), "note:", line)
 		}
 		_, err := fmt.Fprintln(w, "ok")
 		return err

@@ -57,7 +57,7 @@ var rights = []right{
 	{level: remote.Operate, command: "upgrade quarantine", flags: "clear"},
 	{level: remote.Operate, command: "rollback", flags: "reason"},
 	{level: remote.Operate, command: "store snapshot"},
-	{level: remote.Operate, command: "backup send"},
+	{level: remote.Operate, command: "backup send", flags: "rate-limit"},
 }
 
 // covers reports whether r allows a parsed command line.

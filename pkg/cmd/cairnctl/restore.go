@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -107,7 +108,9 @@ func describeRestore(w io.Writer, h backup.Header, c stage.Choice) {
 	for _, v := range c.Volumes {
 		say(true, "gives the claim %s the files that it had then", v)
 	}
+	say(c.StaticPods, "replaces this machine's static pods by %s", strings.Join(h.StaticPods, ", "))
 	say(true, "reboots this machine")
+	printOmissions(w, h.LeftOut, h.Recipients)
 }
 
 func printRestored(w io.Writer, r stage.Result) error {

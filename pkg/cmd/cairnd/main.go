@@ -73,7 +73,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	}
 	var backups *schedule.Machine
 	if kubelet != "" {
-		backups = &schedule.Machine{Root: "/", Server: role == membership.Server, Config: cfg.Cairn.Backup, Zone: time.Local}
+		backups = &schedule.Machine{Root: "/", Server: role == membership.Server, Config: cfg.Cairn.Backup, Zone: time.Local, Recipients: cfg.BackupRecipients()}
 	}
 	host, err := os.Hostname() // init has set it, from the configuration or the machine's own
 	if err != nil {

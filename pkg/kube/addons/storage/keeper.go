@@ -52,6 +52,7 @@ type Keeper struct {
 	Options
 	volumes, claims, classes cache.SharedIndexInformer
 	nodes                    cache.SharedIndexInformer // nil on an agent
+	pods                     cache.SharedIndexInformer // of this node
 	provisioning             *controller.ProvisionController
 
 	changing sync.Mutex // held while a request moves directories
@@ -68,6 +69,9 @@ func NewKeeper(ctx context.Context, o Options) *Keeper {
 		volumes: coreinformers.NewPersistentVolumeInformer(o.Client, controller.DefaultResyncPeriod, cache.Indexers{}),
 		claims:  coreinformers.NewPersistentVolumeClaimInformer(o.Client, metav1.NamespaceAll, controller.DefaultResyncPeriod, cache.Indexers{}),
 		classes: storageinformers.NewStorageClassInformer(o.Client, 0, cache.Indexers{}),
+		pods: coreinformers.NewFilteredPodInformer(o.Client, metav1.NamespaceAll, 0, nil, func(list *metav1.ListOptions) {
+			list.FieldSelector = "spec.nodeName=" + o.Node
+		}),
 	}
 	if o.Server {
 		k.nodes = coreinformers.NewNodeInformer(o.Client, 0, cache.Indexers{})
@@ -81,7 +85,7 @@ func NewKeeper(ctx context.Context, o Options) *Keeper {
 // Run makes and removes the volumes of the node, keeps its volumes.List and answers cairnctl, until ctx ends. It never gives up on a
 // volume. A Keeper runs once.
 func (k *Keeper) Run(ctx context.Context) error {
-	all := []cache.SharedIndexInformer{k.volumes, k.claims, k.classes}
+	all := []cache.SharedIndexInformer{k.volumes, k.claims, k.classes, k.pods}
 	if k.Server {
 		all = append(all, k.nodes)
 	}
@@ -119,7 +123,7 @@ func (k *Keeper) save() {
 
 // list returns what the caches say now.
 func (k *Keeper) list() volumes.List {
-	l := volumes.List{Node: k.Node}
+	l := volumes.List{Node: k.Node, OtherClaims: k.otherClaims(), HostPaths: hostPaths(changes.List[corev1.Pod](k.pods))}
 	for _, pv := range changes.List[corev1.PersistentVolume](k.volumes) {
 		if directory(pv) == "" {
 			continue
@@ -128,7 +132,7 @@ func (k *Keeper) list() volumes.List {
 		claim := cached[corev1.PersistentVolumeClaim](k.claims, v.ClaimName())
 		switch {
 		case isLocalPath(pv) && isBound(pv, claim):
-			v.Backup = claim.Annotations[volumes.BackupAnnotation] == "true"
+			v.Backup = !optsOut(claim)
 			v.NodeGone = k.isGone(v.Node)
 			l.Volumes = append(l.Volumes, v)
 		case v.Node == k.Node || v.Node == "":

@@ -11,7 +11,6 @@ package storage
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"strings"
 
@@ -102,7 +101,7 @@ func usesClaim(pod *corev1.Pod, claim string) bool {
 	})
 }
 
-// keptAnnotations returns the annotations that a restored claim gets back: without them it would drop out of backups, and Helm would
+// keptAnnotations returns the annotations that a restored claim gets back: without them it would forget that it opted out of backups, and Helm would
 // refuse it. A node supplies them, so those that steer Kubernetes are left out.
 func keptAnnotations(all map[string]string) map[string]string {
 	kept := map[string]string{}
@@ -112,20 +111,6 @@ func keptAnnotations(all map[string]string) map[string]string {
 		}
 	}
 	return kept
-}
-
-// backupWarning returns why a claim's annotation for backups has no effect, or "". v is the volume that the claim names, or nil.
-func backupWarning(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) string {
-	value, annotated := c.Annotations[volumes.BackupAnnotation]
-	switch {
-	case !annotated || value == "false":
-		return ""
-	case value != "true":
-		return fmt.Sprintf(`the claim %s/%s is in no backup: %s must be "true" or "false", not %.40q`, c.Namespace, c.Name, volumes.BackupAnnotation, value)
-	case v != nil && !isLocalPath(v):
-		return fmt.Sprintf("the claim %s/%s is in no backup: %s works only for local-path volumes", c.Namespace, c.Name, volumes.BackupAnnotation)
-	}
-	return ""
 }
 
 // cached returns the object with that key in an informer's store, or nil.

@@ -114,8 +114,9 @@ func TestBackupWarning(t *testing.T) {
 		{"true", own.volume, ""},
 		{"true", nil, ""},
 		{"false", &corev1.PersistentVolume{}, ""},
-		{"yes", own.volume, `not "yes"`},
-		{"", nil, `not ""`},
+		{"False", own.volume, ""},
+		{"no", own.volume, "stays in backups"},
+		{"", nil, "stays in backups"},
 		{"true", &corev1.PersistentVolume{}, "only for local-path"},
 	} {
 		own.claim.Annotations = map[string]string{volumes.BackupAnnotation: tt.value}
@@ -130,7 +131,7 @@ func TestVolumeType(t *testing.T) {
 		{"", "", "local"}, {"hostPath", "", "hostPath"}, {"", "hostpath", "hostPath"}, {"local", "hostPath", "local"}, {"nfs", "", "error"},
 	} {
 		empty := cache.NewSharedIndexInformer(nil, nil, 0, nil)
-		p := provisioner{&Keeper{Options: Options{Node: "till", Dir: t.TempDir()}, volumes: empty, claims: empty, classes: empty}}
+		p := provisioner{&Keeper{Options: Options{Node: "till", Dir: t.TempDir()}, volumes: empty, claims: empty, classes: empty, pods: empty}}
 		claim := bound("till", "").claim
 		claim.Annotations = map[string]string{"volumeType": tt.claim}
 		class := &storagev1.StorageClass{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{"defaultVolumeType": tt.class}}}
