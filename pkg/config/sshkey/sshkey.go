@@ -17,9 +17,8 @@ import (
 
 // Limits of Dropbear 2025.89.
 const (
-	maxLine                = 3000 // bytes
+	maxLine                = 4199 // bytes
 	minRSABits, maxRSABits = 1024, 8192
-	rsaExponent            = 65537
 )
 
 // Errors of Normalize. None quotes the text.
@@ -29,9 +28,9 @@ var (
 	errRFC4716  = errors.New("this key is in PuTTY's format; convert it with `ssh-keygen -i -f FILE`")
 	errType     = errors.New("the SSH server takes ed25519, ECDSA and RSA keys, also of security keys, but no DSA keys and no certificates")
 	errDamaged  = errors.New("the key is cut short or damaged; copy the whole line of the .pub file again")
-	errRSA      = errors.New("the SSH server takes RSA keys of 1024 to 8192 bits with the exponent 65537; make a key with `ssh-keygen -t ed25519`")
+	errRSA      = errors.New("the SSH server takes RSA keys of 1024 to 8192 bits; make a key with `ssh-keygen -t ed25519`")
 	errSeveral  = errors.New("another key follows the first; give each key an entry of its own")
-	errLong     = errors.New("the SSH server takes lines of at most 3000 bytes; shorten the comment or the options")
+	errLong     = errors.New("the SSH server takes lines of less than 4200 bytes; shorten the comment or the options")
 	errCommands = errors.New(`the SSH server takes one command="..." with no space between \" and \"`)
 	errOption   = errors.New("what stands before the key's type is no option that the SSH server has; remove it. The server has " +
 		`command="...", permitopen="HOST:PORT", ` + strings.Join(flags, ", "))
@@ -109,7 +108,7 @@ func checkRSA(key ssh.PublicKey) error {
 		return nil
 	}
 	public := key.(ssh.CryptoPublicKey).CryptoPublicKey().(*rsa.PublicKey)
-	if bits := public.N.BitLen(); bits < minRSABits || bits > maxRSABits || public.E != rsaExponent {
+	if bits := public.N.BitLen(); bits < minRSABits || bits > maxRSABits {
 		return errRSA
 	}
 	return nil
