@@ -13,11 +13,11 @@ package config
 //
 // The fields' comments are written for owners: reference_test.go makes the manual's page of keys and the JSON Schema from them.
 type Config struct {
-	// Hostname is the name of the machine and of its Kubernetes node, in lower case. Default: a name such as cairn-3fa91c, which
-	// stays. Example: till-07
+	// Hostname is the name of the machine and of its Kubernetes node; capitals become small letters. Default: a name such as
+	// cairn-3fa91c, which stays. Example: till-07
 	Hostname string `yaml:"hostname,omitempty" k3os:"" check:"hostname"`
-	// SSHAuthorizedKeys say who may log in as root: a line of authorized_keys(5) each, or github:NAME, gitlab:NAME or an https
-	// URL. The machine keeps fetched keys, and fetches them again every 6 hours. Default: no ssh.
+	// SSHAuthorizedKeys say who may log in as root: the line of a .pub file each, or github:NAME, gitlab:NAME or an https
+	// URL. The machine keeps fetched keys, and fetches them again every 6 hours. For options, see `cairnctl help config`. Default: no ssh.
 	// Example: [ssh-ed25519 AAAA... ana@laptop, github:ana]
 	SSHAuthorizedKeys []string `yaml:"ssh_authorized_keys,omitempty" k3os:"" check:"sshKey" secret:""`
 	// WriteFiles are written at every boot, before the network starts.
@@ -49,7 +49,7 @@ type File struct {
 	Encoding string `yaml:"encoding,omitempty" k3os:"" check:"encoding"`
 	// Owner is user or user:group, by name or number. Default: root:root.
 	Owner string `yaml:"owner,omitempty" k3os:"" check:"owner"`
-	// Permissions are octal digits. Default: 0644.
+	// Permissions are octal digits, best in quotes. Default: 0644.
 	Permissions string `yaml:"permissions,omitempty" k3os:"" check:"permissions"`
 }
 
@@ -155,7 +155,7 @@ type Install struct {
 	Silent bool `yaml:"silent,omitempty" k3os:""`
 	// Erase erases the disk whatever it holds: another system, or Cairn or k3OS with its data. Example: true
 	Erase bool `yaml:"erase,omitempty"`
-	// ConfigURL is where the installed machine's config file comes from. Default: it gets the USB drive's.
+	// ConfigURL is the https URL where the installed machine's config file comes from. Default: it gets the USB drive's.
 	// Example: https://example.com/till-07.yaml
 	ConfigURL string `yaml:"config_url,omitempty" k3os:"" check:"webURL" secret:""`
 	// PowerOff switches the machine off after a silent installation, instead of restarting it. Example: true
