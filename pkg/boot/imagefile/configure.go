@@ -3,11 +3,13 @@ package imagefile
 import (
 	"archive/tar"
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
@@ -25,8 +27,8 @@ func PrepareBoot(image string, configFile []byte) error {
 // seedRoom is how many bytes of container images go into the seed.
 const seedRoom = 100 << 20
 
-// AddImages puts the container image archives at paths into a disk image that has never run. Up to 100 MiB go into the seed. More
-// go into the empty slot b as a tar archive, which the first boot unpacks: see partition.Parked.
+// AddImages adds the container image archives at paths to a disk image that has never run. Up to 100 MiB go into the seed, if it has
+// room. Others go into the empty slot b as a tar archive, which the first boot unpacks: see partition.Parked.
 func AddImages(image string, paths []string) (err error) {
 	var total int64
 	for _, path := range paths {
@@ -36,7 +38,7 @@ func AddImages(image string, paths []string) (err error) {
 		}
 		total += info.Size()
 	}
-	if total > seedRoom {
+	if total > seedRoom || isParked(image, paths) {
 		return park(image, paths, total)
 	}
 	files := map[string][]byte{}
@@ -45,7 +47,35 @@ func AddImages(image string, paths []string) (err error) {
 			return err
 		}
 	}
-	return Seed(image, files)
+	if err = Seed(image, files); errors.Is(err, ErrNoRoom) {
+		return park(image, paths, total)
+	}
+	return err
+}
+
+// isParked reports whether slot b has an archive with the name of one at paths. The new one must then follow it there.
+func isParked(image string, paths []string) bool {
+	f, err := os.Open(image)
+	if err != nil {
+		return false // Seed reports it
+	}
+	defer f.Close()
+	start, size, _ := Locate(f, partition.RootB) // the same
+	names, _ := parked(io.NewSectionReader(f, start, size))
+	return slices.ContainsFunc(paths, func(path string) bool { return slices.Contains(names, partition.Parked+filepath.Base(path)) })
+}
+
+// parked returns the names of the entries in slot b, and the offset behind the last one.
+func parked(slot *io.SectionReader) (names []string, end int64) {
+	const block = 512
+	for r := tar.NewReader(slot); ; {
+		h, err := r.Next()
+		if err != nil { // the end, or no archive at all
+			return names, end
+		}
+		at, _ := slot.Seek(0, io.SeekCurrent) // it only computes
+		names, end = append(names, h.Name), at+(h.Size+block-1)/block*block
+	}
 }
 
 func park(image string, paths []string, total int64) (err error) {
@@ -58,8 +88,9 @@ func park(image string, paths []string, total int64) (err error) {
 	if err != nil {
 		return err
 	}
-	if room := size - partition.MiB; total > room {
-		return fmt.Errorf("the container images have %d MiB, and an image holds %d; copy the rest to the running machine", total>>20, room>>20)
+	_, end := parked(io.NewSectionReader(f, start, size))
+	if room := max(size-end-partition.MiB, 0); total > room {
+		return fmt.Errorf("the container images have %d MiB, and the image has room for %d; copy the rest to the running machine", total>>20, room>>20)
 	}
 	head := make([]byte, 4096)
 	if _, err := f.ReadAt(head, start); err != nil {
@@ -68,12 +99,18 @@ func park(image string, paths []string, total int64) (err error) {
 	if !bytes.HasPrefix(head, []byte(partition.Parked+"\x00")) && !blank(head) {
 		return errors.New("a machine has been upgraded on this image; begin with a new one")
 	}
-	w := tar.NewWriter(io.NewOffsetWriter(f, start))
-	err = w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: partition.Parked, Mode: 0o700})
+	w := tar.NewWriter(io.NewOffsetWriter(f, start+end)) // of two entries with one name, the later counts
+	if end == 0 {
+		err = w.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: partition.Parked, Mode: 0o700})
+	}
 	for _, path := range paths {
 		err = errors.Join(err, addFile(w, path))
 	}
-	return errors.Join(err, w.Close())
+	if err = errors.Join(err, w.Close()); err != nil { // the archive ends where it did
+		_, undo := f.WriteAt(make([]byte, len(head)), start+end)
+		return errors.Join(err, undo)
+	}
+	return nil
 }
 
 func addFile(w *tar.Writer, path string) error {
@@ -93,6 +130,23 @@ func addFile(w *tar.Writer, path string) error {
 }
 
 func blank(data []byte) bool { return bytes.Count(data, []byte{0}) == len(data) }
+
+// HasRun reports whether a machine has started from an image. Its data partition then has that machine's identity and data.
+func HasRun(image string) bool {
+	f, err := os.Open(image)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	const mountTime, magic = 1024 + 0x2c, 1024 + 0x38 // in ext4's superblock
+	head := make([]byte, magic+2)
+	start, _, err := Locate(f, partition.Data)
+	if err == nil {
+		_, err = f.ReadAt(head, start)
+	}
+	mounted := binary.LittleEndian.Uint16(head[magic:]) == 0xef53 && binary.LittleEndian.Uint32(head[mountTime:]) != 0
+	return err == nil && (mounted || bytes.HasPrefix(head, []byte("LUKS")))
+}
 
 // Grow makes an image size bytes long, rounded up to a MiB. The first boot gives the new room to the data partition.
 func Grow(image string, size int64) error {

@@ -32,14 +32,8 @@ func WriteFile(fs filesystem.FileSystem, name string, data []byte) error {
 			return fmt.Errorf("make %s: %w", dir, err)
 		}
 	}
-	if old, err := fs.OpenFile(name, os.O_RDWR); err == nil {
-		size, _ := old.Seek(0, io.SeekEnd) // it only computes
-		if _, _ = old.Seek(0, io.SeekStart); size > 0 {
-			_, err = old.Write(make([]byte, size))
-		}
-		if err = errors.Join(err, old.Close()); err != nil {
-			return fmt.Errorf("wipe %s: %w", name, err)
-		}
+	if _, err := wipeFile(fs, name); err != nil {
+		return err
 	}
 	out, err := fs.OpenFile(name, os.O_CREATE|os.O_RDWR|os.O_TRUNC)
 	if err != nil {
@@ -51,6 +45,39 @@ func WriteFile(fs filesystem.FileSystem, name string, data []byte) error {
 		}
 	}
 	return out.Close()
+}
+
+// wipeFile overwrites a file with zeros, and reports whether there is one.
+func wipeFile(fs filesystem.FileSystem, name string) (found bool, err error) {
+	old, err := fs.OpenFile(name, os.O_RDWR)
+	if err != nil {
+		return false, nil // go-diskfs has no error value for a missing file
+	}
+	size, _ := old.Seek(0, io.SeekEnd) // it only computes
+	if _, _ = old.Seek(0, io.SeekStart); size > 0 {
+		_, err = old.Write(make([]byte, size))
+	}
+	if err = errors.Join(err, old.Close()); err != nil {
+		return true, fmt.Errorf("wipe %s: %w", name, err)
+	}
+	return true, nil
+}
+
+// WipeBackup overwrites and removes the backup in the seed of an image, and its key. It reports whether there was either.
+func WipeBackup(image string) (wiped bool, err error) {
+	err = EditFAT(image, partition.System, func(fs *fat32.FileSystem) error {
+		for _, name := range []string{"/" + partition.SeedBackupKey, "/" + partition.SeedBackup} {
+			found, err := wipeFile(fs, name)
+			if found && err == nil {
+				wiped, err = true, fs.Remove(name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	return wiped, err
 }
 
 // EditFAT opens the FAT file system in the partition called name of the image.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,8 +24,9 @@ const configureLong = `Put a configuration and container images into a disk imag
 
 It changes disk.img. Given disk.img.zst, it leaves that file alone and writes disk.img beside it.
 
-With --backup and --backup-key the machine restores that cluster at its first boot. Whoever has the image or the card can then
-read all secrets of the cluster.`
+With --backup and --backup-key the machine restores that cluster at its first boot. The image gets a copy of the backup with a
+key of its own, never yours. Whoever has the image or the card can read all secrets in that backup. --config without --backup
+wipes an earlier backup from the image.`
 
 func imageCommand() *cobra.Command {
 	var document, images, grow, backup, backupKey string
@@ -38,7 +40,7 @@ func imageCommand() *cobra.Command {
 	cmd.Flags().StringVar(&images, "images", "", "a folder with container images as \"docker save\" writes them, up to 1 GiB; they are added to those in IMAGE")
 	cmd.Flags().StringVar(&grow, "grow", "", "the image's new size, such as 8G, for a virtual machine; a card needs none")
 	cmd.Flags().StringVar(&backup, "backup", "", "a backup that the machine restores at its first boot, up to about 120 MiB; it becomes seed/backup.age")
-	cmd.Flags().StringVar(&backupKey, "backup-key", "", "a file with the backup's age identity, SSH private key or passphrase; it becomes seed/backup.key")
+	cmd.Flags().StringVar(&backupKey, "backup-key", "", "a file with the backup's age identity, SSH private key or passphrase; it stays on this computer")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if (backup == "") != (backupKey == "") {
 			return usageError{errors.New("give --backup and --backup-key together")}
@@ -49,7 +51,7 @@ func imageCommand() *cobra.Command {
 		size, badSize := parseSize(grow)
 		seed, badSeed := checkedSeed(cmd, document)
 		archives, badImages := imagefile.ArchivesIn(images)
-		files, badBackup := seedBackupFiles(backup, backupKey)
+		files, badBackup := seedBackupFiles(cmd, backup, backupKey)
 		if err := errors.Join(badSize, badSeed, badImages, badBackup); err != nil {
 			return err
 		}
@@ -59,6 +61,12 @@ func imageCommand() *cobra.Command {
 		image, err := unpacked(cmd, args[0])
 		if err == nil && size > 0 {
 			err = imagefile.Grow(image, size)
+		}
+		if err == nil && seed != nil && backup == "" {
+			var wiped bool
+			if wiped, err = imagefile.WipeBackup(image); wiped {
+				cmd.PrintErrln("The backup for the previous machine and its key are wiped from the image.")
+			}
 		}
 		if err == nil && len(archives) > 0 {
 			err = imagefile.AddImages(image, archives)
@@ -74,7 +82,10 @@ func imageCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if imagefile.HasBackup(image) { // also from an earlier run, for another machine
+		if imagefile.HasRun(image) {
+			warn(cmd, []string{"a machine has started from " + image + ", so it holds that machine's identity and data; for another one, begin with a new image"})
+		}
+		if imagefile.HasBackup(image) {
 			warn(cmd, []string{image + " holds a backup and its key: each machine that starts from it restores that cluster, so use it for one only"})
 		}
 		cmd.Printf("%s is ready. To write it to a card or disk: cairnctl flash %[1]s DISK\n", image)
@@ -83,30 +94,36 @@ func imageCommand() *cobra.Command {
 	return group("image", "Prepare a disk image on a workstation", "", cmd)
 }
 
-// seedBackupFiles reads a backup and its key, and returns them by their names in the seed. Without a backup the map is empty.
-func seedBackupFiles(file, key string) (map[string][]byte, error) {
-	files := map[string][]byte{}
+// seedBackupFiles returns a backup, encrypted to a new key, and that key by their names in the seed. Without a backup the map is empty.
+func seedBackupFiles(cmd *cobra.Command, file, keyFile string) (map[string][]byte, error) {
 	if file == "" {
-		return files, nil
+		return map[string][]byte{}, nil
 	}
-	system, _ := partition.Find(partition.Table(false), partition.System)
-	for name, from := range map[string]string{partition.SeedBackup: file, partition.SeedBackupKey: key} {
-		if info, err := os.Stat(from); err == nil && info.Size() > system.Size { // before it fills the memory
-			return nil, backupTooLarge(from, fmt.Errorf("it has %d MiB, and all of %s has %d", info.Size()>>20, partition.System, system.Size>>20))
-		}
-		data, err := os.ReadFile(from)
-		if err != nil {
-			return nil, err
-		}
-		if len(data) == 0 {
-			return nil, fmt.Errorf("%s is empty", from)
-		}
-		files[filepath.Base(name)] = data
+	in, err := os.Open(file)
+	if err != nil {
+		return nil, err
 	}
-	if err := backup.CheckForSeed(files[filepath.Base(partition.SeedBackup)], files[filepath.Base(partition.SeedBackupKey)]); err != nil {
-		return nil, fmt.Errorf("a machine could not restore %s with %s: %w", file, key, err)
+	defer in.Close()
+	info, err := in.Stat()
+	if err != nil {
+		return nil, err
 	}
-	return files, nil
+	if system, _ := partition.Find(partition.Table(false), partition.System); info.Size() > system.Size { // before it fills the memory
+		return nil, backupTooLarge(file, fmt.Errorf("it has %d MiB, and all of %s has %d", info.Size()>>20, partition.System, system.Size>>20))
+	}
+	ids, err := identities(cmd, keyFile)
+	if err != nil {
+		return nil, err
+	}
+	copied := bytes.NewBuffer(make([]byte, 0, info.Size()+partition.MiB))
+	key, err := backup.Reencrypt(copied, in, ids)
+	if err == nil {
+		err = backup.CheckForSeed(copied.Bytes(), key)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("a machine could not restore %s with %s: %w", file, keyFile, err)
+	}
+	return map[string][]byte{filepath.Base(partition.SeedBackup): copied.Bytes(), filepath.Base(partition.SeedBackupKey): key}, nil
 }
 
 func backupTooLarge(backup string, cause error) error {

@@ -1,10 +1,12 @@
 package main
 
 import (
+	"archive/tar"
 	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -63,8 +65,9 @@ func TestConfigureBackup(t *testing.T) {
 	}
 	backup, key := newBackup(t, true)
 	agentBackup, agentKey := newBackup(t, false)
-	large, largeKey := newBackup(t, true)
-	if err := os.Truncate(large, 127<<20); err != nil {
+	large, largeKey := newBackupOf(t, true, 126<<20)
+	cut, cutKey := newBackup(t, true)
+	if err := os.Truncate(cut, 1<<19); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
@@ -79,6 +82,7 @@ func TestConfigureBackup(t *testing.T) {
 		{[]string{"--backup", backup, "--backup-key", sized("empty", 0)}, exitFailed, "is empty", false},
 		{[]string{"--backup", sized("huge", 1<<30), "--backup-key", key}, exitFailed, "cairnctl restore", false},
 		{[]string{"--backup", large, "--backup-key", largeKey}, exitFailed, "copy it there, and run `cairnctl restore`", false},
+		{[]string{"--backup", cut, "--backup-key", cutKey}, exitFailed, "cut short", false},
 		{[]string{"--backup", backup, "--backup-key", agentKey}, exitFailed, "does not decrypt", false},
 		{[]string{"--backup", sized("other", 100), "--backup-key", key}, exitFailed, "not a backup", false},
 		{[]string{"--backup", agentBackup, "--backup-key", agentKey}, exitFailed, "an agent's backup", false},
@@ -90,16 +94,93 @@ func TestConfigureBackup(t *testing.T) {
 			t.Errorf("%q: exit code %d, %q; want %d, %q, and a backup in the image: %v", c.args, code, stderr, c.code, c.says, c.hasBackup)
 		}
 	}
-	for name, from := range map[string]string{partition.SeedBackup: backup, partition.SeedBackupKey: key} {
-		want, _ := os.ReadFile(from)
-		if got, err := imagefile.ReadFile(image, partition.System, name); err != nil || !bytes.Equal(got, want) {
-			t.Errorf("%s differs from %s: %v", name, from, err)
+}
+
+// TestConfigureForTheNextMachine looks at the bytes of an image, not only at its files.
+func TestConfigureForTheNextMachine(t *testing.T) {
+	image, agent := emptyImage(t), filepath.Join(t.TempDir(), "agent.yaml")
+	file, keyFile := newBackup(t, true)
+	ownersKey, err := os.ReadFile(keyFile)
+	if err := errors.Join(err, os.WriteFile(agent, []byte("hostname: agent\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	configure := func(args ...string) []byte {
+		if _, stderr, code := cairnctl(t, paths{}, append([]string{"image", "configure", image}, args...)...); code != exitOK {
+			t.Fatalf("%q: %s", args, stderr)
 		}
+		data, err := io.ReadAll(io.LimitReader(partitionOf(t, image, partition.System), 16*partition.MiB)) // go-diskfs fills it from its start
+		if err != nil {
+			t.Fatal(err)
+		}
+		return data
+	}
+	raw := configure("--config", agent, "--backup", file, "--backup-key", keyFile)
+	copied, errCopy := imagefile.ReadFile(image, partition.System, partition.SeedBackup)
+	key, errKey := imagefile.ReadFile(image, partition.System, partition.SeedBackupKey)
+	if err := errors.Join(errCopy, errKey, backup.CheckForSeed(copied, key)); err != nil {
+		t.Fatal(err)
+	}
+	if original, _ := os.ReadFile(file); bytes.Contains(raw, ownersKey) || backup.CheckForSeed(original, key) == nil {
+		t.Error("the image has a key that opens the owner's backups")
+	}
+	next := configure("--config", agent)
+	for name, part := range map[string][]byte{"the key": key, "the backup's start": copied[:64], "its middle": copied[1<<19:][:64]} {
+		if !bytes.Contains(raw, part) || bytes.Contains(next, part) {
+			t.Errorf("%s is in the first image: %v, and in the next: %v", name, bytes.Contains(raw, part), bytes.Contains(next, part))
+		}
+	}
+	if imagefile.HasBackup(image) {
+		t.Error("the next machine would restore a backup")
+	}
+}
+
+func partitionOf(t *testing.T, image, name string) io.Reader {
+	t.Helper()
+	f, err := os.Open(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { f.Close() })
+	start, size, err := imagefile.Locate(f, name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return io.NewSectionReader(f, start, size)
+}
+
+func TestConfigureAddsImages(t *testing.T) {
+	image := emptyImage(t)
+	add := func(name string, size int64) error {
+		path := filepath.Join(t.TempDir(), name)
+		return errors.Join(os.WriteFile(path, nil, 0o600), os.Truncate(path, size), imagefile.AddImages(image, []string{path}))
+	}
+	if err := errors.Join(add("a.tar", 100<<20+1), add("b.tar", 100<<20+2), add("a.tar", 3)); err != nil {
+		t.Fatal(err)
+	}
+	if err := add("c.tar", 900<<20); err == nil || !strings.Contains(err.Error(), "has room for 822") {
+		t.Errorf("more than the rest of the room: %v", err)
+	}
+	var got string
+	for r := tar.NewReader(partitionOf(t, image, partition.RootB)); ; {
+		h, err := r.Next()
+		if err != nil {
+			got += err.Error()
+			break
+		}
+		got += fmt.Sprint(h.Name, " ", h.Size%(100<<20), ", ")
+	}
+	if want := "images/ 0, images/a.tar 1, images/b.tar 2, images/a.tar 3, EOF"; got != want {
+		t.Errorf("slot b has %s; want %s", got, want)
 	}
 }
 
 // newBackup writes the backup of a server or an agent, and returns its path and that of its key. Only its beginning is real.
 func newBackup(t *testing.T, ofServer bool) (path, keyPath string) {
+	t.Helper()
+	return newBackupOf(t, ofServer, 1<<20)
+}
+
+func newBackupOf(t *testing.T, ofServer bool, storeBytes int64) (path, keyPath string) {
 	t.Helper()
 	dir := t.TempDir()
 	check := func(err error) {
@@ -117,7 +198,7 @@ func newBackup(t *testing.T, ofServer bool) (path, keyPath string) {
 		check(err)
 		s.Membership, err = (&membership.Membership{Role: membership.Server, Node: "till", Founded: true, Settings: membership.DefaultSettings()}).Encode()
 		check(err)
-		s.Header.StoreBytes = 1 << 20
+		s.Header.StoreBytes = storeBytes
 		s.Store = func(_ context.Context, w io.Writer) error {
 			_, err := io.CopyN(w, rand.Reader, s.Header.StoreBytes)
 			return err
