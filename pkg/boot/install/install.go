@@ -137,7 +137,7 @@ func (s *System) Install(ctx context.Context, d Disk, o Options) (err error) {
 		return fmt.Errorf("installation incomplete: %w", err)
 	}
 	if action == TakeOver {
-		return errors.Join(os.RemoveAll(s.lastCopy()), os.Rename(s.copyOf(d), s.lastCopy()), atomicfile.SyncDir(s.takeovers))
+		return s.WipeCopy(d, o.Progress)
 	}
 	return nil
 }

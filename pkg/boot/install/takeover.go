@@ -23,14 +23,16 @@ import (
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/filetree"
+	"github.com/cairn-os/cairn/pkg/linux/wipe"
 )
 
 // k3OS has its data where Cairn's slots go. So a takeover first builds the machine's new /var on the USB drive, in a folder below
-// takeoverDir. It erases the disk only when that copy is complete, and after a power cut it continues with the copy.
+// takeoverDir. It erases the disk only when that copy is complete, and after a power cut it continues with the copy. In the
+// end it wipes the copy, which has the cluster's secrets.
 const (
 	takeoverDir = layout.StateDir + "/takeover"
-	// Backup is where the USB drive keeps the copy after a takeover, until the next one.
-	Backup = takeoverDir + "/last"
+	// finishedCopy is where the copy lies from the end of a takeover until it is wiped.
+	finishedCopy = takeoverDir + "/last"
 )
 
 // copyOf returns the folder for the copy of d. It knows the disk by its serial number, or else by its place in this machine.
@@ -74,22 +76,22 @@ func (s *System) saveK3OS(ctx context.Context, d Disk, o Options) error {
 }
 
 // copyState makes the copy of d, whose K3OS_STATE is mounted at dir.
-func (s *System) copyState(ctx context.Context, d Disk, dir string, o Options) error {
+func (s *System) copyState(ctx context.Context, d Disk, dir string, o Options) (err error) {
 	t := takeover{from: dir, to: s.copyOf(d) + ".new", seed: s.seed, own: true, progress: o.Progress}
 	if o.Config != nil {
 		t.seed, t.own = o.Config, false
 	}
-	if err := errors.Join(os.RemoveAll(t.to), os.MkdirAll(t.to+"/lib/cairn/config.d", 0o755)); err != nil {
+	if err := errors.Join(wipe.Tree(t.to), os.MkdirAll(t.to+"/lib/cairn/config.d", 0o755)); err != nil {
 		return err
 	}
-	defer os.RemoveAll(t.to)
+	defer func() { err = errors.Join(err, wipe.Tree(t.to)) }()
 	if err := t.check(); err != nil {
 		return err
 	}
 	if err := t.documents(); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(s.lastCopy()); err != nil { // for its room, and only now that the checks have passed
+	if err := wipe.Tree(s.lastCopy()); err != nil { // for its room, and only now that the checks have passed
 		return err
 	}
 	if err := t.objects(ctx); err != nil {
@@ -103,11 +105,30 @@ func (s *System) copyState(ctx context.Context, d Disk, dir string, o Options) e
 		return fmt.Errorf("k3OS's data has %s, and beside Cairn the disk has room for %s", gigabytes(used), gigabytes(room))
 	}
 	unix.Sync()
-	return errors.Join(os.RemoveAll(s.copyOf(d)), os.Rename(t.to, s.copyOf(d)), atomicfile.SyncDir(s.takeovers))
+	return errors.Join(wipe.Tree(s.copyOf(d)), os.Rename(t.to, s.copyOf(d)), atomicfile.SyncDir(s.takeovers))
 }
 
-// lastCopy returns the folder that keeps the copy of the last finished takeover: Backup on a machine.
-func (s *System) lastCopy() string { return filepath.Join(s.takeovers, filepath.Base(Backup)) }
+// lastCopy returns finishedCopy, or its place in a test.
+func (s *System) lastCopy() string { return filepath.Join(s.takeovers, filepath.Base(finishedCopy)) }
+
+// WipeCopy overwrites and removes the USB drive's copy of d, whose takeover must be complete. It also wipes what is left of earlier
+// takeovers that are. It renames the copy first, so that after a power cut no takeover continues with a part of it.
+func (s *System) WipeCopy(d Disk, progress func(string)) error {
+	if !exists(s.copyOf(d)) && !exists(s.lastCopy()) {
+		return nil
+	}
+	progress("wipe the copy of k3OS's data on this USB drive")
+	err := wipe.Tree(s.lastCopy())
+	if err == nil && exists(s.copyOf(d)) {
+		if err = errors.Join(os.Rename(s.copyOf(d), s.lastCopy()), atomicfile.SyncDir(s.takeovers)); err == nil {
+			err = wipe.Tree(s.lastCopy())
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("this USB drive still has a copy of k3OS's data, with its secrets: %w", err)
+	}
+	return errors.Join(atomicfile.SyncDir(s.takeovers), wipe.Trim(strings.TrimSuffix(s.takeovers, strings.TrimPrefix(takeoverDir, "/var"))))
+}
 
 // Folders of k3OS, below K3OS_STATE.
 const (
@@ -210,13 +231,13 @@ func (t takeover) documents() error {
 }
 
 // objects makes a store from the database of a server.
-func (t takeover) objects(ctx context.Context) error {
+func (t takeover) objects(ctx context.Context) (err error) {
 	db := filepath.Join(t.from, k3sDir, "server/db")
 	if !exists(db + "/state.db") {
 		return nil
 	}
 	scratch := t.to + "/db"
-	defer os.RemoveAll(scratch)
+	defer func() { err = errors.Join(err, wipe.Tree(scratch)) }()
 	if err := copyTree(ctx, scratch, db, "k3s's database", t.progress); err != nil {
 		return err
 	}

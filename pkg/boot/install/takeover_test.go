@@ -1,6 +1,7 @@
 package install
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -139,5 +140,25 @@ func TestTakeoverKeepsFlannel(t *testing.T) {
 		if got := config.Salvage([]config.Source{kept}).Cairn.Cluster.Flannel; got != c.want {
 			t.Errorf("%s: takeover.yaml names %q; want %q", c.name, got, c.want)
 		}
+	}
+}
+
+// TestWipeCopy keeps a second name of each file, by which it sees the file's blocks.
+func TestWipeCopy(t *testing.T) {
+	s, blocks, unfinished := newSystem(t), t.TempDir(), Disk{Name: "sdc", Size: sda.Size + 1}
+	from := k3osState(t, map[string]string{k3sDir + "/storage/pvc-1/sales": "42 loaves"})
+	for _, d := range []Disk{sda, unfinished} {
+		must(t, s.copyState(t.Context(), d, from, Options{Progress: func(string) {}}))
+	}
+	must(t, errors.Join(os.Mkdir(s.lastCopy(), 0o700), os.WriteFile(s.lastCopy()+"/sales", []byte("of an earlier takeover"), 0o600),
+		os.Link(s.lastCopy()+"/sales", blocks+"/earlier"), os.Link(s.copyOf(sda)+"/lib/cairn/storage/pvc-1/sales", blocks+"/sales")))
+	must(t, s.WipeCopy(sda, func(string) {}))
+	for _, name := range []string{"earlier", "sales"} {
+		if data, err := os.ReadFile(filepath.Join(blocks, name)); err != nil || strings.Trim(string(data), "\x00") != "" {
+			t.Errorf("the blocks of %s hold %q, %v; want zeros", name, data, err)
+		}
+	}
+	if left, _ := os.ReadDir(s.takeovers); len(left) != 1 || !exists(s.copyOf(unfinished)) {
+		t.Errorf("the USB drive has %v; want only the copy of the unfinished takeover", left)
 	}
 }

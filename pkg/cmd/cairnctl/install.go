@@ -84,7 +84,13 @@ func (i *installer) install(n node, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	if i.once && i.system.Installed(d) {
+	installed := i.system.Installed(d)
+	if installed { // the power may have been cut at the end of a takeover
+		if err := i.system.WipeCopy(d, i.progress); err != nil {
+			return err
+		}
+	}
+	if i.once && installed {
 		i.say("Cairn is installed on %s already. Take the USB drive out, and start the machine again.", d.Path())
 		return nil
 	}
@@ -97,6 +103,8 @@ func (i *installer) install(n node, args []string) (err error) {
 func (i *installer) say(format string, args ...any) {
 	fmt.Fprintf(i.cmd.ErrOrStderr(), format+"\n", args...)
 }
+
+func (i *installer) progress(line string) { i.say("install: %s", line) }
 
 // choose returns the disk that args or the user name.
 func (i *installer) choose(args []string) (install.Disk, error) {
@@ -125,7 +133,7 @@ func (i *installer) run(d install.Disk) (err error) {
 	if err := i.system.Fits(d); err != nil {
 		return err
 	}
-	o := install.Options{Erase: i.erase, Unattended: i.yes, Progress: func(line string) { i.say("install: %s", line) }}
+	o := install.Options{Erase: i.erase, Unattended: i.yes, Progress: i.progress}
 	if i.config != "" {
 		if o.Config, err = i.document(); err != nil {
 			return err
@@ -159,9 +167,6 @@ func (i *installer) run(d install.Disk) (err error) {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // it finishes also if ssh is cut off
 	if err := i.system.Install(i.cmd.Context(), d, o); err != nil {
 		return err
-	}
-	if action == install.TakeOver {
-		i.say("The USB drive keeps a copy of k3OS's data, with its secrets, in %s.", install.Backup)
 	}
 	i.say("Cairn is installed on %s. Take the USB drive out when the machine is off, or let it start from that disk.", d.Path())
 	return nil
