@@ -110,6 +110,7 @@ var formats = []format{
 			{"trash", "pkg/cluster/volumes", "trashName hoursName removingPrefix stampLayout"},
 			{"generation", "pkg/config/generation", "file"},
 			{"source", "pkg/config/generation", "source"},
+			{"access", "pkg/config/sources", "granted"},
 			{"lease", "pkg/boot/dhcp", "Lease"},
 			{"encryption", "pkg/boot/encryption", "stateFile State"},
 			{"reset", "pkg/boot/reset", "Request"},

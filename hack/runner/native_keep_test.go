@@ -3,13 +3,14 @@ package runner
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/hack/lane"
 )
 
-// TestNativeOlderManifest lets write_files put an older manifest back after a power cut. No data may go with it.
+// TestNativeOlderManifest puts an older manifest back during a power cut. No data may go with it.
 func TestNativeOlderManifest(t *testing.T) {
 	lane.Long(t, 3, lane.Native)
 	chart := packedChart(t, "ledger")
@@ -43,6 +44,7 @@ func TestNativeOlderManifest(t *testing.T) {
 	}
 
 	f.kill(spec.name)
+	must(t, os.Remove(filepath.Join(f.dir, spec.name, manifests, "shop.yaml"))) // so write_files writes it again
 	m = f.mustStart(spec)
 	// What holds no data is pruned as before.
 	for _, object := range []string{"namespace/empty", "pod/till", "pvc/scratch", "configmap/ledger"} {

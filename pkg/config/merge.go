@@ -165,12 +165,7 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 	known := positions(into) // from has no key twice
 	for i := 0; i+1 < len(from.Content); i += 2 {
 		key, value := from.Content[i], from.Content[i+1]
-		child := field{typ: f.typ}
-		if f.typ.Kind() == reflect.Struct {
-			child, _ = lookup(f.typ, key.Value)
-		} else {
-			child.typ = f.typ.Elem()
-		}
+		child := f.child(key.Value)
 		mapping := value.Kind == yaml.MappingNode && !f.whole
 		if !mapping {
 			key.HeadComment = origin(name, key.Line)

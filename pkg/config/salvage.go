@@ -11,6 +11,18 @@ import (
 // Salvage returns the values of sources that are right by themselves. Of a source that is no YAML it reads each key of the
 // top level alone. The result is not fit to run a node with; see Reachable.
 func Salvage(sources []Source) *Config {
+	m := salvaged(sources)
+	c := new(decode[Config](m.root))
+	if all := c.Cairn.Network.Interfaces; len(all) > 0 && strings.Contains(m.problems.Error(), "cairn.network.interfaces") {
+		all[Others] = Interface{DHCP: true} // the one that was dropped may be the uplink
+	}
+	c.SSHAuthorizedKeys = slices.DeleteFunc(c.SSHAuthorizedKeys, func(key string) bool {
+		return strings.HasPrefix(key, "http://") && !m.k3os[m.at("ssh_authorized_keys").File] // see checkEffects
+	})
+	return c
+}
+
+func salvaged(sources []Source) *merger {
 	m := newMerger()
 	for _, s := range sources {
 		if m.read(s) == nil {
@@ -21,14 +33,7 @@ func Salvage(sources []Source) *Config {
 		}
 	}
 	m.translate()
-	c := new(decode[Config](m.root))
-	if all := c.Cairn.Network.Interfaces; len(all) > 0 && strings.Contains(m.problems.Error(), "cairn.network.interfaces") {
-		all[Others] = Interface{DHCP: true} // the one that was dropped may be the uplink
-	}
-	c.SSHAuthorizedKeys = slices.DeleteFunc(c.SSHAuthorizedKeys, func(key string) bool {
-		return strings.HasPrefix(key, "http://") && !m.k3os[m.at("ssh_authorized_keys").File] // see checkEffects
-	})
-	return c
+	return m
 }
 
 // topLevel cuts a config file before each key of the top level. It takes a tab for two spaces.

@@ -88,9 +88,13 @@ func value(v reflect.Value) string {
 }
 
 // Difference says what changed from one configuration to another, a line for each setting: "-" is gone, "+" is new. Secrets
-// are named and not shown.
+// are named and not shown. SSH keys appear by fingerprint and comment.
 func Difference(from, to *Config) []string {
-	before, after := from.Settings(), to.Settings()
+	withoutKeys := func(c Config) []Setting {
+		c.SSHAuthorizedKeys = nil
+		return c.Settings()
+	}
+	before, after := withoutKeys(*from), withoutKeys(*to)
 	was, is := map[string]string{}, map[string]string{}
 	for _, s := range before {
 		was[s.Path] = s.Value
@@ -98,12 +102,13 @@ func Difference(from, to *Config) []string {
 	for _, s := range after {
 		is[s.Path] = s.Value
 	}
-	var lines []string
+	lines := keysOnlyIn(from, to, "-")
 	for _, s := range before {
 		if now, there := is[s.Path]; !there || now != s.Value {
 			lines = append(lines, "- "+s.String())
 		}
 	}
+	lines = append(lines, keysOnlyIn(to, from, "+")...)
 	for _, s := range after {
 		if then, there := was[s.Path]; !there || then != s.Value {
 			lines = append(lines, "+ "+s.String())

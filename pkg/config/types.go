@@ -20,7 +20,8 @@ type Config struct {
 	// URL. The machine keeps fetched keys, and fetches them again every 6 hours. For options, see `cairnctl help config`. Default: no ssh.
 	// Example: [ssh-ed25519 AAAA... ana@laptop, github:ana]
 	SSHAuthorizedKeys []string `yaml:"ssh_authorized_keys,omitempty" k3os:"" check:"sshKey" secret:""`
-	// WriteFiles are written at every boot, before the network starts.
+	// WriteFiles are written at every boot, before the network starts. A file on the data partition is written only if it is
+	// missing or its entry has changed.
 	// Example:
 	//	- path: /var/lib/app/store-id
 	//	  content: MDQyMQo=

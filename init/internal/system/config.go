@@ -107,6 +107,9 @@ func chooseConfig(root string, kept generation.Store, line cmdline.Line, seedErr
 		if l.status.Generation, err = kept.Keep(all, time.Now()); err != nil {
 			logf("generations of the configuration: %v", err)
 		}
+		if err := sources.KeepAccess(root, all, l.config); err != nil {
+			logf("remember who has access: %v", err)
+		}
 		l.status.Release = kept.Release
 		return l
 	}
@@ -119,7 +122,10 @@ func chooseConfig(root string, kept generation.Store, line cmdline.Line, seedErr
 		l.config, l.status.Idle = config.Salvage(all), status.IdleWrong
 		return l
 	}
-	l.config, l.document, l.status.Generation, l.status.Release = c, document, g.Number, g.Release
+	l.status.Generation, l.status.Release = g.Number, g.Release
+	if l.config, l.document, err = sources.WithLastAccess(root, c, document); err != nil {
+		logf("generation %d keeps its own keys and passwords: %v", g.Number, err)
+	}
 	logf("THE CONFIGURATION IS WRONG OR CANNOT BE READ. Generation %d is used, which %s kept on %s:",
 		g.Number, orNone(g.Release), g.Kept.Format(time.DateOnly))
 	indent(logf, l.status.Problem)

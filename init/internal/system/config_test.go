@@ -246,3 +246,32 @@ func TestWriteNames(t *testing.T) {
 		t.Errorf("/etc/hostname = %q", got)
 	}
 }
+
+// TestFallbackKeepsAccess goes back to a generation that has a removed key and an old password, as a rollback does.
+func TestFallbackKeepsAccess(t *testing.T) {
+	root := tree(t, map[string]string{sources.System + "/seed/config.yaml": "ssh_authorized_keys: ['github:ana', 'github:ben']\ncairn: {password: old}"})
+	boot := func(schema int, applied string) loaded {
+		if err := os.WriteFile(root+sources.Owner, []byte(applied), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return chooseConfig(root, generation.Store{Dir: root + generation.Dir, Schema: schema}, cmdline.Line{}, nil, t.Logf)
+	}
+	boot(1, "hostname: first")
+	boot(2, "ssh_authorized_keys: ['github:ana']\ncairn: {password: new}")
+	l := boot(1, "newer_key: 1")
+	written, err := config.Parse("", l.document)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []*config.Config{l.config, written} {
+		if got := fmt.Sprintf("%s %s %s", c.Hostname, c.SSHAuthorizedKeys, c.Cairn.Password); got != "first [github:ana] new" {
+			t.Errorf("the machine runs with %s; want the first generation with the last keys and password", got)
+		}
+	}
+	if err := os.RemoveAll(root + generation.Dir); err != nil {
+		t.Fatal(err)
+	}
+	if l = boot(1, "ssh_authorized_keys: {"); l.status.Idle != status.IdleWrong || fmt.Sprint(l.config.SSHAuthorizedKeys) != "[github:ana]" {
+		t.Errorf("without a generation: idle %q with %v; want only ana", l.status.Idle, l.config.SSHAuthorizedKeys)
+	}
+}

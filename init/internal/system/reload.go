@@ -58,6 +58,9 @@ func reload(ctx context.Context, m *machine, try time.Duration) (ends <-chan tim
 		err = guard.Call(func() error { return applyConfig(ctx, m, c, document) })
 	}
 	next.OldNetwork = next.OldNetwork && m.config != c
+	if c != nil && m.config == c && try == 0 { // also if a step has failed
+		err = errors.Join(err, sources.KeepAccess("/", all, c))
+	}
 	if err == nil && try == 0 {
 		next.Generation, err = m.generations().Keep(all, time.Now())
 		next.Release, next.Problem = m.release.Version, ""

@@ -20,18 +20,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
-// WriteFiles writes files below root in their order and makes missing directories (0755). It looks owners up in
-// root's passwd and group. If a file fails, it still writes the others and returns an error that names each failure.
-func WriteFiles(root string, files []config.File) error {
-	var errs []error
-	for _, f := range files {
-		if err := writeFile(root, f); err != nil {
-			errs = append(errs, fmt.Errorf("write_files %s: %w", f.Path, err))
-		}
-	}
-	return errors.Join(errs...)
-}
-
 func writeFile(root string, f config.File) error {
 	data, err := f.Data()
 	if err != nil {

@@ -79,11 +79,27 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 	}
 	generation.MarkAccepted(filepath.Join(root, generation.Dir), all)
 	for i, s := range all {
-		if text, err := os.ReadFile(substituteOf(root, s.Data)); err == nil {
-			all[i].Data = text
-		}
+		all[i] = substituted(root, s)
 	}
-	return all, warnings, err
+	all, ignored := withoutRemoved(root, all)
+	return all, append(warnings, ignored...), err
+}
+
+// Applied returns the file Owner below root as Find reads it, also during a trial. It has no Data if the file is missing.
+func Applied(root string) (config.Source, error) {
+	path := filepath.Join(root, Owner)
+	s, err := config.ReadSource(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return config.Source{Name: path}, nil
+	}
+	return substituted(root, s), err
+}
+
+func substituted(root string, s config.Source) config.Source {
+	if text, err := os.ReadFile(substituteOf(root, s.Data)); err == nil {
+		s.Data = text
+	}
+	return s
 }
 
 // Stored returns the config files below root that can be read, as they are on the disk.
@@ -165,12 +181,20 @@ func outsideWarnings(system string) (warnings []string) {
 	return warnings
 }
 
-// WithOwners returns what Find has found, with s in the place of Owner or Trial.
-func WithOwners(all []config.Source, root string, s config.Source) []config.Source {
-	all = slices.DeleteFunc(all, func(have config.Source) bool {
-		return have.Name == filepath.Join(root, Owner) || have.Name == filepath.Join(root, Trial)
+// AroundOwners returns what Find has found before and after the place of Owner or Trial.
+func AroundOwners(all []config.Source, root string) (before, after []config.Source) {
+	all = slices.DeleteFunc(slices.Clone(all), func(have config.Source) bool {
+		return slices.Contains([]string{filepath.Join(root, Owner), filepath.Join(root, Trial), filepath.Join(root, AccessFile)}, have.Name)
 	})
-	return slices.Insert(all, 1+slices.IndexFunc(all, func(have config.Source) bool { return have.Name == config.CommandLineName }), s)
+	at := 1 + slices.IndexFunc(all, func(have config.Source) bool { return have.Name == config.CommandLineName })
+	return all[:at], all[at:]
+}
+
+// WithOwners returns what Find would find with s in the place of Owner or Trial. all is what it has found.
+func WithOwners(all []config.Source, root string, s config.Source) []config.Source {
+	before, after := AroundOwners(all, root)
+	all, _ = withoutRemoved(root, slices.Concat(before, []config.Source{s}, after))
+	return all
 }
 
 // Seeds returns the files on a mounted CAIRN_SYS that their owner may have meant as seed/config.yaml, that one first.
