@@ -428,7 +428,6 @@ func TestVMCannotEncrypt(t *testing.T) {
 	showsStatus(t, m, `Encryption +off`)
 	m.plantSale(t)
 	fails(t, m, apply("cairn: {encryption: {tpm: true}}", "--reboot"), `in use cannot be encrypted`)
-	fails(t, m, "cairnctl reset --retire --yes", `no keys to destroy`)
 	boot(tangKeys(server, false))
 	refuses(`its data partition is in use`)
 	m.hasSale(t)

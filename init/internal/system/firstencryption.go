@@ -8,23 +8,22 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/init/internal/unlock"
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
-	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/crashlog"
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
 	"github.com/cairn-os/cairn/pkg/boot/live"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/boot/reset"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
-	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/luks"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
@@ -115,7 +114,7 @@ func (d *dataPartition) inUse() error {
 // leftByIdleBoots are the files and folders that a machine writes although its configuration is wrong. They are nobody's data.
 var leftByIdleBoots = []string{
 	"/var/log", layout.StateDir + "/ssh", "/" + hostnameFile, "/" + machineIDFile, leaseDir, repairsFile,
-	clockfile.Path, crashlog.Kept, logfile.PreviousDir,
+	clockfile.Path, crashlog.Kept, logfile.PreviousDir, sources.AccessFile, provision.Written,
 }
 
 // firstData returns the path of a file on the data partition that formatting must not destroy, or "".
@@ -169,6 +168,7 @@ func (m *machine) beginEncryption(ctx context.Context, seed config.Cairn) (err e
 // format makes the encrypted file system, with the seed in it. The header comes last: until it is written, the next boot begins again.
 func (d *dataPartition) format(ctx context.Context, state encryption.State, seed config.Cairn) error {
 	v := d.volume()
+	access, _ := os.ReadFile(sources.AccessFile) // only after a reset
 	if !d.unlocked.Unformatted {
 		if err := mount.Unmount("/var"); err != nil {
 			return err
@@ -191,6 +191,11 @@ func (d *dataPartition) format(ctx context.Context, state encryption.State, seed
 	}
 	if err := errors.Join(os.Mkdir("/var/lib", 0o755), os.MkdirAll(encryption.Dir, 0o700), copySeed(sources.SeedCopy, sources.System)); err != nil {
 		return fmt.Errorf("copy the seed: %w", err)
+	}
+	if access != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(sources.AccessFile), 0o700), os.WriteFile(sources.AccessFile, access, 0o600)); err != nil {
+			return err
+		}
 	}
 	if err := d.unpackParked(ctx); err != nil {
 		return err
@@ -264,35 +269,16 @@ func (d *dataPartition) finishEncryption(ctx context.Context) error {
 		return err
 	}
 	d.log.Print("erasing the seed, which is now on the encrypted partition")
-	if err := errors.Join(d.eraseParked(), d.eraseSeed(v)); err != nil {
+	if err := errors.Join(d.eraseParked(), d.eraseSeed()); err != nil {
 		return fmt.Errorf("erase the seed: %w", err)
 	}
 	return v.Update(ctx, func(s *encryption.State) error { s.SeedErased = true; return nil })
 }
 
-// eraseSeed removes the seed from CAIRN_SYS. It also overwrites the free space, where an editor leaves earlier versions.
-func (d *dataPartition) eraseSeed(v encryption.Volume) error {
-	system, err := d.sibling(partition.System)
+func (d *dataPartition) eraseSeed() error {
+	disk, err := reset.OwnDisk(d.disk)
 	if err != nil {
 		return err
 	}
-	entries, _ := os.ReadDir(filepath.Join(sources.System, "seed")) // none if the folder is missing
-	paths := sources.Seeds(sources.System)
-	for _, e := range entries {
-		paths = append(paths, filepath.Join(sources.System, "seed", e.Name()))
-	}
-	err = v.System.Do(true, func() (err error) {
-		for _, path := range paths {
-			// A power cut in the removal may leave the file's clusters neither free nor named.
-			if !strings.EqualFold(path, filepath.Join(sources.System, partition.SeedImages)) {
-				_ = overwrite(path) // a folder cannot be, and the free space follows
-			}
-			err = errors.Join(err, bootloader.RemoveAll(path))
-		}
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	return blockdev.ZeroUnusedFAT(system.Path())
+	return disk.EraseSeed()
 }

@@ -34,6 +34,8 @@ const (
 	unlockTimeout = 20 * time.Minute
 	// resetTimeout is for removing images and volumes from a large, slow disk.
 	resetTimeout = time.Hour
+	// retireTimeout is for overwriting a very large and slow disk.
+	retireTimeout = 72 * time.Hour
 )
 
 // bootPhases is the boot, in order. A failing phase with the policy Stop ends on the emergency screen. The others report their
@@ -67,6 +69,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "watchdog", Run: m.armWatchdog, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "boot disk", Run: m.findBootDisk, Timeout: time.Minute, RunWhen: hardware},
 		{Name: "slot", Run: m.findSlot, Timeout: time.Minute, RunWhen: slots},
+		{Name: "retire", Run: m.retire, Timeout: retireTimeout, RunWhen: m.isRetired},
 		{Name: "unlock", Run: m.unlockData, Timeout: unlockTimeout, RunWhen: hardware},
 		{Name: "data", Run: m.data.mount, Timeout: checkTimeout, RunWhen: hardware},
 		{Name: "reset", Run: m.reset, Timeout: resetTimeout},

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -13,9 +12,11 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config/provision"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/power"
+	"github.com/cairn-os/cairn/pkg/linux/wipe"
 )
 
 // restoreFiles puts in place what `cairnctl restore` has staged, except volumes.
@@ -27,6 +28,9 @@ func (m *machine) restoreFiles(context.Context) error {
 	if plan.Ready && len(plan.Paths) > 0 {
 		m.log.Printf("RESTORE: this machine takes the files of a backup; its former ones go to %s", plan.Replaced())
 		if err := m.migration.data.Reopen(); err != nil { // an earlier release may have made the backup
+			return err
+		}
+		if err := provision.ForgetFiles("/"); err != nil {
 			return err
 		}
 	}
@@ -47,32 +51,17 @@ func (m *machine) restoreVolumes(context.Context) error {
 	return errors.Join(err, plan.Remove("/"))
 }
 
-// removeSeedBackup removes the backup beside the seed, and overwrites its key, which may open the backups of other shops too.
+// removeSeedBackup overwrites and removes the backup beside the seed and its key, which may open the backups of other shops too.
 func removeSeedBackup() error {
-	key := filepath.Join(sources.SeedRoot("/"), partition.SeedBackupKey)
-	err := bootloader.Dir{Path: sources.SeedRoot("/")}.Do(true, func() error {
-		return errors.Join(overwrite(key), bootloader.RemoveAll(filepath.Join(sources.SeedRoot("/"), partition.SeedBackup)), bootloader.RemoveAll(key))
+	root := sources.SeedRoot("/")
+	key, backup := filepath.Join(root, partition.SeedBackupKey), filepath.Join(root, partition.SeedBackup)
+	err := bootloader.Dir{Path: root}.Do(true, func() error {
+		return errors.Join(wipe.File(key), wipe.File(backup), bootloader.RemoveAll(backup), bootloader.RemoveAll(key))
 	})
 	if err != nil {
 		return fmt.Errorf("the backup is restored, but its key is still in %s: %w", key, err)
 	}
 	return nil
-}
-
-// overwrite fills a file with zeros. It is no error if the file does not exist.
-func overwrite(path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_SYNC, 0)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	info, err := f.Stat()
-	if err == nil {
-		_, err = f.Write(make([]byte, info.Size()))
-	}
-	return errors.Join(err, f.Close())
 }
 
 func hasSeedBackup() bool {

@@ -82,7 +82,7 @@ func (u Unlocker) Unlock(ctx context.Context) (Result, error) {
 		hopeless := fmt.Errorf("the TPM has not released a new key %d times, because no two boots measure the same; update the firmware, or use cairn.encryption.tang", maxRefusals)
 		return Result{Unformatted: true, Hopeless: hopeless}, errors.Join(u.Volume.EraseHeaders(), u.Volume.WriteMark(encryption.Mark{Stage: encryption.Formatting}))
 	case reportRetired:
-		return Result{}, errors.New("this machine is retired: `cairnctl reset --retire` has destroyed the keys of its data")
+		return Result{}, errors.New("this machine is retired: `cairnctl reset --retire` has made its data unreadable")
 	case reportLost:
 		return Result{}, fmt.Errorf("the encrypted partition %s has lost its header, and CAIRN_SYS its copy", partition.Data)
 	case restartWithout:

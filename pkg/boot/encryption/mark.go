@@ -17,7 +17,7 @@ type Stage string
 const (
 	// Formatting says that the first encryption has begun, and that the partition has no data. No other partition is ever formatted.
 	Formatting Stage = "formatting"
-	// Retired says that the owner has destroyed the keys.
+	// Retired says that the owner has given the disk up. Its keys are destroyed, or the next boot overwrites its data.
 	Retired Stage = "retired"
 )
 

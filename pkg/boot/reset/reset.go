@@ -4,8 +4,8 @@
 // mounted, before anything reads it. Run removes the marker last, when everything else is gone from the disk. After a
 // power cut the marker is therefore still there and the next boot continues, or the reset is complete.
 //
-// Files are removed, not overwritten, because flash keeps old blocks where no program can reach them. To be sure that a
-// secret is worthless, revoke it.
+// A reset removes files and discards their blocks, which not every disk can do. A machine that leaves its owner's hands is retired
+// instead: see Disk.Wipe.
 package reset
 
 import (
@@ -21,8 +21,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
+	"github.com/cairn-os/cairn/pkg/linux/wipe"
 )
 
 // Marker is the file that asks for a reset.
@@ -33,7 +35,7 @@ var ErrMarker = errors.New("the request for a factory reset cannot be read")
 
 // Request is the marker's content. An empty file removes everything.
 type Request struct {
-	// KeepConfig keeps the owner's configuration: config.yaml and config.d.
+	// KeepConfig keeps the owner's configuration: config.yaml, config.d, that of a backup or CD, and the earlier generations.
 	KeepConfig bool `json:"keepConfig"`
 }
 
@@ -87,9 +89,10 @@ func run(root string, logf Logf, s steps) error {
 		}
 	}
 	keep := []string{"lost+found", "lib/cairn/reset", "lib/cairn/encryption"} // an encrypted machine has its keys and its seed there
+	keep = append(keep, strings.TrimPrefix(sources.AccessFile, "/var/"))
 	what := "everything on the data partition is removed"
 	if r.KeepConfig {
-		keep = append(keep, "lib/cairn/config.yaml", "lib/cairn/config.d")
+		keep = append(keep, "lib/cairn/config.yaml", "lib/cairn/config.d", "lib/cairn/config")
 		what += ", but the configuration"
 	}
 	logf("FACTORY RESET: %s", what)
@@ -100,6 +103,10 @@ func run(root string, logf Logf, s steps) error {
 	// The rest must be gone from the disk before the marker is.
 	if err := s.do("flush", func() error { return flush(e.dir) }); err != nil {
 		return fmt.Errorf("factory reset: flush %s: %w", e.dir, err)
+	}
+	logf("factory reset: discarding the free blocks")
+	if err := wipe.Trim(e.dir); err != nil {
+		logf("factory reset: %v", err) // the machine works without it
 	}
 	if err := s.do("marker", func() error { return os.Remove(marker) }); err != nil {
 		return fmt.Errorf("factory reset: %w", err)
