@@ -34,7 +34,8 @@ func TestNativeApply(t *testing.T) {
 	shows(t, m, "find /run/cairn -name hosts.toml -exec cat {} +", `https://192\.0\.2\.5`)
 	answers(t, m, "cairnctl config confirm; cairnctl config diff", `(?s)is confirmed.*\+ cairn.labels.store = 7`)
 
-	answers(t, m, apply(own, ""), `- cairn.labels.store = 7`)
+	answers(t, m, apply(own, ""), `^No setting differs.$`)
+	answers(t, m, apply(own, "--replace"), `- cairn.labels.store = 7`)
 	shows(t, m, "kubectl get nodes -l '!store'", `native-7 +Ready`)
 	showsError(t, m, "cat /etc/environment", `No such file`)
 	showsHealthy(t, m)

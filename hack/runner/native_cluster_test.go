@@ -138,7 +138,7 @@ func testDeclared(t *testing.T, f *fleet, c *Cluster) {
 	own := does(t, scale, "cat /var/lib/cairn/config.yaml")
 	does(t, scale, "cairnctl config apply -", edited(t, own, "cairn:\n", "cairn:\n  labels: {shelf: '7'}\n  taints: ['wet:PreferNoSchedule']\n"))
 	waitDeclared(ctx, t, c, "scale", map[string]string{"shelf": "7"}, []corev1.Taint{{Key: "wet", Effect: corev1.TaintEffectPreferNoSchedule}})
-	does(t, scale, "cairnctl config apply -", own)
+	does(t, scale, "cairnctl config apply --replace -", own)
 	waitDeclared(ctx, t, c, "scale", nil, nil)
 	shows(t, f.machine("shop-1"), "kubectl get nodes -l node-role.kubernetes.io/control-plane -o name | xargs", "^node/shop-1 node/shop-2 node/shop-3$")
 }

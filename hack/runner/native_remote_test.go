@@ -107,6 +107,7 @@ func (o office) testMend(t *testing.T, broken fleetSpec) {
 	mended := strings.Replace(o.configOf(t, "till-1"), brokenKubelet, "image-gc-high-threshold=90", 1)
 	o.write(t, "typo.yaml", mended+"hostnam: a\n")
 	fails(t, o.as("ana"), "cairnctl --node till-1 config apply typo.yaml", `(?s)nothing is changed.*typo.yaml:\d+: hostnam: unknown key.*exit 1`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config print", brokenKubelet)
 	o.write(t, "till-1.yaml", mended)
 	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml", `(?s)threshold=90.*restart: node.$`)
 	shows(t, o.as("view"), "cairnctl --node till-1 status", `^Healthy`)
@@ -129,7 +130,7 @@ func (o office) testLevels(t *testing.T) {
 	before := o.configOf(t, "base")
 	for _, user := range []string{"view", "operate"} {
 		for _, line := range []string{
-			"config apply till-1.yaml --reboot", "config confirm", "reset --yes", "poweroff", "stop cairnd", // change
+			"config apply till-1.yaml --reboot", "config print", "config confirm", "reset --yes", "poweroff", "stop cairnd", // change
 			"token show server", "kubeconfig --user x --group cairn:admins", "backup --output-file stolen", // read a secret
 			"store verify /etc/shadow", "volumes /etc", "release verify /etc", "release serve /", // read a file
 			"upgrade --source file:///var/tmp", "store snapshot --output-file /etc/x", "install --config http://10.88.0.1/x", // write or run one
@@ -222,7 +223,7 @@ func (o office) testFirstKey(t *testing.T) {
 	answers(t, o.as("ana"), "cairnctl --node till-1 config apply - < key.yaml", `restart: cairnd.$`)
 	shows(t, m, banner+"; cat /root/.ssh/authorized_keys", `(?s)^SSH-2.0.*Zc6t ana`)
 	shows(t, o.as("view"), "cairnctl --node till-1 status --verbose", `sshd +ready`)
-	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml", `restart: cairnd.$`)
+	answers(t, o.as("ana"), "cairnctl --node till-1 config apply till-1.yaml --replace", `restart: cairnd.$`)
 	shows(t, m, banner+"; cairnctl status --verbose"+countLines("^sshd"), `(^|\n)\.\n0$`)
 }
 

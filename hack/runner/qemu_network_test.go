@@ -74,7 +74,7 @@ func TestVMWiFi(t *testing.T) {
 	} {
 		does(t, m, "cat >/tmp/ap", fmt.Sprintf("interface=wlan1\nssid=net%d\nhw_mode=g\nchannel=6\nwpa=2\nrsn_pairwise=CCMP\n%s", i, tt.accessPoint))
 		does(t, m, "killall -q hostapd || true; while pidof hostapd; do :; done; /tmp/hostapd -B /tmp/ap")
-		does(t, m, apply(fmt.Sprintf("cairn: {network: {ca_certs: [%q]}, wifi: [{name: net%d, %s}]}", radius, i, tt.keys), ""))
+		does(t, m, apply(fmt.Sprintf("cairn: {network: {ca_certs: [%q]}, wifi: [{name: net%d, %s}]}", radius, i, tt.keys), "--replace"))
 		if tt.want[:5] == "wifi:" {
 			expect(t, m, tt.want)
 			continue

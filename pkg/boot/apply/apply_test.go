@@ -87,6 +87,7 @@ func TestDecide(t *testing.T) {
 		},
 	} {
 		s := State{Root: root, Processes: []string{"cairnd", "node"}, Sources: []config.Source{{Name: root + sources.Owner, Data: []byte(running)}}}
+		s.Applied = s.Sources[0]
 		s.Running, _, err = config.Merge(s.Sources)
 		must(t, err)
 		if tt.state != nil {

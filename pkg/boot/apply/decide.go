@@ -17,8 +17,10 @@ import (
 
 // Request is what the owner asks for.
 type Request struct {
-	// File becomes the owner's config file. If it is nil, the files that the machine has are applied.
+	// File is merged into the owner's config file. If it is nil, the files that the machine has are applied.
 	File *config.Source
+	// Replace makes File the owner's config file, and drops what it does not name.
+	Replace bool
 	// Try is the time after which the old configuration comes back, unless the owner confirms the new one. 0 is no trial.
 	Try       time.Duration
 	MayReboot bool
@@ -31,6 +33,7 @@ type State struct {
 	Status    status.Config
 	Processes []string
 	Running   *config.Config
+	Applied   config.Source // the owner's config file, not the one on trial
 	// Sources are what its next boot would read, and Warnings what is wrong with finding them.
 	Sources  []config.Source
 	Warnings []string
@@ -42,6 +45,7 @@ type State struct {
 type Decision struct {
 	Plan     change.Plan
 	Warnings []string
+	File     File
 	// Refusal says why the Request does not allow the Plan. It is nil for a dry run.
 	Refusal error
 	// Reboot says that only a boot applies the Plan.
@@ -57,18 +61,21 @@ func Decide(s State, r Request) (d Decision, err error) {
 	case r.File == nil && onTrial:
 		return d, errors.New("a configuration is on trial; run `cairnctl config confirm`, or give a FILE")
 	case r.File != nil && len(r.File.Data) == 0: // as from a pipe that has failed
-		return d, errors.New("nothing is changed: the config file is empty; to remove all settings, give one that has only a comment")
+		return d, errors.New("nothing is changed: the config file is empty; to remove all settings, give --replace and one that has only a comment")
 	case r.File != nil:
-		all = sources.WithOwners(all, s.Root, *r.File)
+		if d.File, err = nextFile(s, r); err != nil {
+			return d, fmt.Errorf("nothing is changed:\n%w", err)
+		}
+		all = sources.WithOwners(all, s.Root, d.File.Source)
 	}
-	d.Warnings = slices.Clone(s.Warnings)
+	d.Warnings = slices.Concat(s.Warnings, d.File.warnings)
 	if onTrial {
 		d.Warnings = append(d.Warnings, "this ends the trial that is running")
 	}
 	d.Warnings = append(d.Warnings, config.Warnings(all).Lines()...)
 	to, _, err := config.Merge(all)
 	if err != nil {
-		return d, fmt.Errorf("nothing is changed:\n%w", err)
+		return d, fmt.Errorf("nothing is changed:\n%w", d.File.explain(s, r, err))
 	}
 	if err := checkEncryption(s, to); err != nil {
 		return d, fmt.Errorf("nothing is changed: %w", err)
@@ -81,6 +88,12 @@ func Decide(s State, r Request) (d Decision, err error) {
 	writesFiles := slices.ContainsFunc(d.Plan.Changes, func(line string) bool { return strings.HasPrefix(line, "+ write_files") })
 	if r.Try > 0 && writesFiles {
 		d.Warnings = append(d.Warnings, "a trial does not take back what write_files writes, unless the old configuration writes the same file")
+	}
+	if r.Try > 0 {
+		var warning string
+		if d.File.afterTrial, warning = afterTrial(s, to); warning != "" {
+			d.Warnings = append(d.Warnings, warning)
+		}
 	}
 	if s.Status.Idle != "" {
 		d.Plan.Reboot = []string{"becoming a node"}

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/gofrs/flock"
 
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -47,6 +50,9 @@ func (m Machine) Observe(ctx context.Context) (s State, err error) {
 	if s.Sources, s.Warnings, err = sources.Next(m.Root); err != nil {
 		return s, err
 	}
+	if s.Applied, err = sources.Applied(m.Root); err != nil {
+		return s, err
+	}
 	s.Running, err = config.Load(filepath.Join(m.Root, sources.Effective))
 	return s, err
 }
@@ -57,11 +63,7 @@ func (m Machine) Apply(ctx context.Context, s State, r Request, d Decision) erro
 		return d.Refusal
 	}
 	if r.File != nil {
-		path := sources.Owner
-		if r.Try > 0 {
-			path = sources.Trial
-		}
-		if err := atomicfile.Write(filepath.Join(m.Root, path), r.File.Data, 0o600); err != nil {
+		if err := m.write(s, r, d.File); err != nil {
 			return err
 		}
 	}
@@ -73,6 +75,28 @@ func (m Machine) Apply(ctx context.Context, s State, r Request, d Decision) erro
 		fmt.Fprintf(m.Progress, "The old configuration comes back in %v, unless you run: cairnctl config confirm\n", r.Try)
 	}
 	return m.reload(ctx, r.Try, s.Status.Reloads)
+}
+
+// write saves f, unless somebody else has changed the owner's config file since s.
+func (m Machine) write(s State, r Request, f File) error {
+	lock := flock.New(filepath.Join(m.Root, sources.Trial+".lock"))
+	if err := lock.Lock(); err != nil {
+		return err
+	}
+	defer lock.Close()
+	if now, err := sources.Applied(m.Root); err != nil || !bytes.Equal(now.Data, s.Applied.Data) {
+		return errors.Join(err, errors.New("nothing is changed: another change of the configuration came first; try again"))
+	}
+	owner := filepath.Join(m.Root, sources.Owner)
+	if r.Try == 0 {
+		return atomicfile.Write(owner, f.Data, 0o600)
+	}
+	if f.afterTrial != nil {
+		if err := atomicfile.Write(owner, f.afterTrial, 0o600); err != nil {
+			return err
+		}
+	}
+	return atomicfile.Write(filepath.Join(m.Root, sources.Trial), f.Data, 0o600)
 }
 
 // Confirm keeps the configuration that is on trial.

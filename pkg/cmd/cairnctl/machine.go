@@ -36,7 +36,7 @@ func sections(p paths) []section {
 		{"Configuration and images:", []*cobra.Command{
 			group("config", "Check, migrate and apply cloud-configs, and show those that the machine ran with", "",
 				checkConfigCommand(p.root), migrateConfigCommand(), applyConfigCommand(n), confirmConfigCommand(n),
-				generationsCommand(n), showConfigCommand(n), diffConfigCommand(n)),
+				generationsCommand(n), showConfigCommand(n), printConfigCommand(n), diffConfigCommand(n)),
 			imageCommand(), flashCommand(),
 		}},
 	}
