@@ -13,6 +13,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // PrepareBoot has GRUB follow the kernel arguments and the serial console of a config file, from the image's first boot on.
@@ -146,6 +147,19 @@ func HasRun(image string) bool {
 	}
 	mounted := binary.LittleEndian.Uint16(head[magic:]) == 0xef53 && binary.LittleEndian.Uint32(head[mountTime:]) != 0
 	return err == nil && (mounted || bytes.HasPrefix(head, []byte("LUKS")))
+}
+
+// CheckReuse refuses the config file of another machine for an image that HasRun. That machine would get the first one's keys and data.
+func CheckReuse(image string, configFile []byte) error {
+	if !HasRun(image) {
+		return nil
+	}
+	hostname := func(text []byte) string { return config.Salvage([]config.Source{{Data: text}}).Hostname }
+	seed, _ := ReadFile(image, partition.System, "seed/config.yaml") // without one, nobody knows whose image it is
+	if old, next := hostname(seed), hostname(configFile); old != "" && next != "" && old != next {
+		return fmt.Errorf("%s has started from %s, which holds its keys and data; for %s, begin with a new image", old, image, next)
+	}
+	return nil
 }
 
 // Grow makes an image size bytes long, rounded up to a MiB. The first boot gives the new room to the data partition.

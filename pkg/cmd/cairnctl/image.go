@@ -59,6 +59,9 @@ func imageCommand() *cobra.Command {
 			files["config.yaml"] = seed
 		}
 		image, err := unpacked(cmd, args[0])
+		if err == nil {
+			err = imagefile.CheckReuse(image, seed)
+		}
 		if err == nil && size > 0 {
 			err = imagefile.Grow(image, size)
 		}

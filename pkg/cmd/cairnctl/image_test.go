@@ -134,6 +134,32 @@ func TestConfigureForTheNextMachine(t *testing.T) {
 	}
 }
 
+func TestConfigureAnImageThatHasRun(t *testing.T) {
+	image, dir := emptyImage(t), t.TempDir()
+	superblock := make([]byte, 2048)
+	copy(superblock[1024+0x38:], "\x53\xef")
+	for _, c := range []struct {
+		mountTime byte
+		hostname  string
+		code      int
+		says      string
+	}{
+		{0, "till-1", exitOK, ""}, {0, "till-2", exitOK, ""},
+		{1, "till-2", exitOK, "holds that machine's identity"}, {1, "till-3", exitFailed, "for till-3, begin with a new image"},
+	} {
+		superblock[1024+0x2c] = c.mountTime
+		file := filepath.Join(dir, "config.yaml")
+		if err := errors.Join(imagefile.WriteAt(image, partition.Data, superblock, 0),
+			os.WriteFile(file, []byte("ssh_authorized_keys: ['github:ana']\nhostname: "+c.hostname), 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		_, stderr, code := cairnctl(t, paths{}, "image", "configure", image, "--config", file)
+		if code != c.code || !strings.Contains(stderr, c.says) || c.says == "" && stderr != "" {
+			t.Errorf("%s, mounted at %d: exit code %d, %q; want %d, %q", c.hostname, c.mountTime, code, stderr, c.code, c.says)
+		}
+	}
+}
+
 func partitionOf(t *testing.T, image, name string) io.Reader {
 	t.Helper()
 	f, err := os.Open(image)
