@@ -24,9 +24,11 @@ func realPages(t *testing.T) []Page {
 	return pages
 }
 
+// sshKey stands for the "AAAA..." of examples.
+const sshKey = "AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t"
+
 // TestConfigFiles checks that a machine accepts each example without a warning, and that keys.md shows every key.
 func TestConfigFiles(t *testing.T) {
-	const sshKey = "AAAAC3NzaC1lZDI1NTE5AAAAIJ5ZHTmHtSYkLbEHXXFXZUQhzzMS8jOtBJTVdRV/Zc6t"
 	shown := map[string]bool{}
 	for _, p := range realPages(t) {
 		for _, d := range slices.DeleteFunc(p.Documents(), Document.IsObject) {
@@ -52,6 +54,36 @@ func TestConfigFiles(t *testing.T) {
 	for key, there := range shown {
 		if !there {
 			t.Errorf("keys.md has no example of config.%s", key)
+		}
+	}
+}
+
+// TestExamplesKeepTheRest merges each example into an applied file, as `cairnctl config apply` does.
+func TestExamplesKeepTheRest(t *testing.T) {
+	applied := config.Source{Name: "applied", Data: []byte("# The owner's.\nwrite_files: [{path: /etc/own, content: own}]\nrun_cmd: [own]\n" +
+		"cairn: {labels: {own: own}, taints: ['own:NoSchedule'], network: {firewall: {open: [tcp/4711]}}}\n")}
+	before := config.Salvage([]config.Source{applied})
+	index := regexp.MustCompile(`\[\d+\]`)
+	values := func(c *config.Config) (all []string) {
+		for _, s := range c.Settings() {
+			all = append(all, index.ReplaceAllString(s.Path, "")+" = "+s.Value)
+		}
+		return all
+	}
+	for _, p := range realPages(t) {
+		for _, d := range slices.DeleteFunc(p.Documents(), Document.IsObject) {
+			example := config.Source{Name: d.Place, Data: []byte(strings.ReplaceAll(d.Text, "AAAA...", sshKey))}
+			patched, err := config.Patch(nil, applied, example)
+			after, _, wrong := config.Merge([]config.Source{{Name: "merged", Data: patched.Text}})
+			if err := errors.Join(err, wrong); err != nil {
+				t.Errorf("%s: %v", d.Place, err)
+				continue
+			}
+			for _, want := range slices.Concat(values(before), values(config.Salvage([]config.Source{example}))) {
+				if !slices.Contains(values(after), want) || !strings.HasPrefix(string(patched.Text), "# The owner's.") {
+					t.Errorf("%s: the comment or %s is lost in\n%s", d.Place, want, patched.Text)
+				}
+			}
 		}
 	}
 }
