@@ -166,3 +166,11 @@ func TestLargeFileInUTF16IsNotCut(t *testing.T) {
 		t.Errorf("Load() = %v; want it refused for its size", err)
 	}
 }
+
+func TestTextLosesNoValue(t *testing.T) {
+	for data, ok := range map[string]bool{"": true, "# Caf\xe9\nhostname: a\n": true, "cairn: {password: 'Caf\xe9'}\n": false} {
+		if text, err := (Source{Name: "f", Data: []byte(data)}).Text(); (err == nil) != ok || ok && text != data {
+			t.Errorf("Text() of %q = %q, %v; want it taken: %v", data, text, err, ok)
+		}
+	}
+}

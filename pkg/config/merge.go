@@ -12,6 +12,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
 // Source is one source of configuration.
@@ -22,6 +23,15 @@ type Source struct {
 	Params []cmdline.Param
 	// Accepted says that the machine has run with this source. What only a later release refuses is then a warning.
 	Accepted bool
+}
+
+// Text returns the config file for a message in JSON. It refuses one that is no YAML, or has a value that is not UTF-8: JSON would
+// replace its bytes, and the receiver could not tell.
+func (s Source) Text() (string, error) {
+	if _, err := document(s.Name, s.Data); err != nil && !errors.Is(err, ErrNoConfig) {
+		return "", err
+	}
+	return string(usertext.Decode(s.Data)), nil
 }
 
 // CommandLineName is the name of the kernel command line in problems.

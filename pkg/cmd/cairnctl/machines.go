@@ -146,7 +146,9 @@ func approveCommand(n node) *cobra.Command {
 				return m, err
 			}
 			warn(cmd, config.Warnings(all))
-			q.Config = string(all[0].Data)
+			if q.Config, err = all[0].Text(); err != nil {
+				return m, err
+			}
 		}
 		return askControl(ctx, n, func(c *controlapi.Client, ctx context.Context) (controlapi.Machine, error) { return c.Approve(ctx, q) })
 	}, printApproval)
