@@ -43,6 +43,7 @@ var mistakes = map[string]string{
 	"x" + planted:                                                   "document 1: it is not an object",
 	strings.Replace(secret, "}", ", annotations: x"+planted+"}", 1): "Secret a: metadata.annotations must be keys and values",
 	strings.Replace(secret, "}", ", labels: {a: "+planted+"!}}", 1): "Secret a: metadata.labels has an invalid value",
+	strings.Replace(secret, "}", ", labels: {store: 0421}}", 1):     "Secret a: metadata.labels.store must be text: put it in quotes",
 	strings.Replace(secret, "}", ", namespace: none}", 1):           "Secret a: its namespace does not exist",
 	strings.Replace(secret, "Secret", "Secrets", 1):                 "Secrets a: the cluster does not know this kind",
 	pod + "env: [{name: PIN, value: " + planted + "}]":              `Deployment a: spec.template.spec.containers[name="c"].env[name="PIN"].value must be text`,
