@@ -95,9 +95,10 @@ func TestNativeLaterFormat(t *testing.T) {
 	lacks(t, m.Console().Tail(100), "cairnctl reset")
 }
 
-// sampleSpec is a machine with the node name of the samples, at another address than they had.
+// sampleSpec is a machine with the node name of the samples, at another address than they had. Its comment keeps StartNative
+// from naming a pod network.
 func sampleSpec(name, address string) fleetSpec {
-	return fleetSpec{name: name, address: address, config: "hostname: " + sampleNode + "\n"}
+	return fleetSpec{name: name, address: address, config: "hostname: " + sampleNode + "\n# flannel is not named\n"}
 }
 
 // unpackSample gives a machine that has not started the data of a sample. The store makes its reserves of disk space again.
@@ -123,6 +124,7 @@ func wantSampleData(t *testing.T, m Machine) {
 	t.Helper()
 	shows(t, m, "kubectl get secret s -o go-template='{{.data.p | base64decode}}'", `^hunter2$`)
 	shows(t, m, inPod("v", "cat /d/sales"), `^sale-1$`)
+	shows(t, m, "cat /var/lib/cairn/node/pod-network.json", `"backend":"vxlan"`) // the default of their time
 	showsHealthy(t, m)
 }
 
