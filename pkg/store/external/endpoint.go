@@ -107,15 +107,18 @@ func (c Config) parseMySQL(dsn string) (*endpoint, error) {
 	if err != nil {
 		return nil, errEndpoint
 	}
-	if config.TLSConfig == "" && config.Net != "unix" {
-		config.TLSConfig = "true"
-		return c.parseMySQL(config.FormatDSN())
-	}
 	files, err := c.tls().ClientConfig()
 	if err != nil {
 		return nil, fmt.Errorf("certificate files: %w", err)
 	}
-	if files != nil {
+	switch {
+	case files == nil && config.TLSConfig == "" && config.Net != "unix":
+		config.TLSConfig = "true"
+		return c.parseMySQL(config.FormatDSN())
+	case files != nil && config.TLSConfig != "": // with tls=true, kine would verify by the machine's CAs
+		config.TLSConfig = ""
+		return c.parseMySQL(config.FormatDSN())
+	case files != nil:
 		if host, _, err := net.SplitHostPort(config.Addr); err == nil {
 			files.ServerName = host
 		}

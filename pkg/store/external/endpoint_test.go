@@ -46,6 +46,7 @@ func TestParse(t *testing.T) {
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=preferred"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", plain},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=true"}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
 		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x", CAFile: ca}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
+		{Config{Endpoint: "mysql://u:hunter2@tcp(db.shop)/x?tls=true", CAFile: ca}, "mysql at db.shop:3306", "db.shop:3306", "u", "x", ""},
 		{Config{Endpoint: "mysql://u:hunter2@unix(/run/mysqld/mysqld.sock)/x"}, "mysql at /run/mysqld/mysqld.sock", "/run/mysqld/mysqld.sock", "u", "x", plain},
 	} {
 		e, err := tt.config.parse()
@@ -57,9 +58,15 @@ func TestParse(t *testing.T) {
 		if diff := cmp.Diff(want, []string{e.String(), e.address, e.user, e.database}); diff != "" {
 			t.Errorf("parse(%s): %s", tt.config.Endpoint, diff)
 		}
-		// kine reads e.dsn by itself.
-		if got, kine := unsafety(t, e), unsafety(t, &endpoint{scheme: e.scheme, dsn: e.dsn}); got != tt.unsafe || kine != tt.unsafe {
-			t.Errorf("the connection to %s is %q, and kine's %q; want %q", tt.config.Endpoint, got, kine, tt.unsafe)
+		if got := unsafety(t, e); got != tt.unsafe {
+			t.Errorf("the connection to %s is %q; want %q", tt.config.Endpoint, got, tt.unsafe)
+		}
+		// kine reads e.dsn by itself. It applies certificate files to MySQL only if that asks for no TLS.
+		if e.scheme == "mysql" && tt.config.CAFile != "" {
+			tt.unsafe = plain
+		}
+		if got := unsafety(t, &endpoint{scheme: e.scheme, dsn: e.dsn}); got != tt.unsafe {
+			t.Errorf("kine's endpoint for %s is %q; want %q", tt.config.Endpoint, got, tt.unsafe)
 		}
 	}
 }
