@@ -231,7 +231,8 @@ func (s *smallServer) remedyFinds(p problem.Problem, culprit string) {
 func (s *smallServer) deleteHoard() {
 	s.t.Helper()
 	does(s.t, s, "kubectl delete pod hoard --ignore-not-found; kubectl delete pvc hoard")
-	s.remedyFinds(showsProblem(s.t, s, problem.VolumeTrashInTheWay, "default/hoard"), "")
+	remedy := showsProblem(s.t, s, problem.VolumeTrashInTheWay, "default/hoard").Remedy
+	does(s.t, s, strings.Split(remedy, "`")[1]+" --yes")
 	s.recovers()
 }
 
