@@ -30,7 +30,9 @@ const (
 // heard is what a server knows of the node with a name. It compares no clocks of other machines. The server's own clock only
 // measures how long the server has looked.
 type heard struct {
-	lease  string        // resourceVersion of the Lease that the kubelet renews every 10 s; empty: there is none
+	// sign is the kubelet's last sign of life: the resourceVersion of the Lease that it renews every 10 s. A new kubelet makes that only
+	// 10 s after its Node, so until then it is the time of the Node's heartbeat. Empty: there is none.
+	sign   string
 	node   bool          // there is a Node of that name
 	lost   bool          // the cluster's controllers heard nothing of it for 50 s
 	online bool          // the store's member of that name is online
@@ -51,7 +53,7 @@ func (h heard) state(have *record, now time.Time) state {
 	if h.online {
 		return alive
 	}
-	if have != nil && h.lease == have.heard {
+	if have != nil && h.sign == have.heard {
 		// There was no sign of life since the machine got the name. That time is by another server's clock, so this server
 		// also looks for a minute.
 		if age := now.Sub(have.Joined); (age < settling && age > -maxSkew) || h.quiet < aliveWithin {
@@ -99,7 +101,7 @@ func (s *Server) hear(ctx context.Context, name string, have *record) (heard, er
 	if have == nil && !h.node {
 		return h, nil
 	}
-	signs := h.lease
+	signs := h.sign
 	if have != nil {
 		signs += " " + have.version // changes when the machine joins or gets a certificate
 	}
@@ -111,16 +113,20 @@ func hearNode(ctx context.Context, client kubernetes.Interface, name string) (he
 	var h heard
 	l, err := client.CoordinationV1().Leases(corev1.NamespaceNodeLease).Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
-		h.lease = l.ResourceVersion
+		h.sign = l.ResourceVersion
 	} else if !apierrors.IsNotFound(err) {
 		return h, fmt.Errorf("read lease of node %s: %w", name, err)
 	}
 	n, err := client.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
 		h.node = true
-		h.lost = slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionUnknown
-		})
+		if i := slices.IndexFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }); i >= 0 {
+			ready := n.Status.Conditions[i]
+			h.lost = ready.Status == corev1.ConditionUnknown
+			if h.sign == "" && !ready.LastHeartbeatTime.IsZero() {
+				h.sign = stamp(ready.LastHeartbeatTime.Time)
+			}
+		}
 	} else if !apierrors.IsNotFound(err) {
 		return h, fmt.Errorf("read node %s: %w", name, err)
 	}

@@ -92,7 +92,7 @@ func (s *Server) take(ctx context.Context, c claim) error {
 			return nil, err
 		}
 		r = r.keep(have)
-		r.heard = h.lease
+		r.heard = h.sign
 		return r.fill(old), nil
 	})
 }

@@ -60,7 +60,7 @@ type NodeRecord struct {
 // record is a NodeRecord with what only this package needs.
 type record struct {
 	NodeRecord
-	heard   string // resourceVersion of the node's Lease when the machine got the name; empty: there was none
+	heard   string // heard.sign when the machine got the name
 	version string // of the Secret
 	// inherited says that the machine took the name over from another one.
 	inherited bool
