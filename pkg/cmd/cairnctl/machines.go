@@ -106,7 +106,8 @@ func printMachines(w io.Writer, all []controlapi.Machine) error {
 const approveLong = `Let a machine install itself and join. Give the code on its screen.
 
 --mac and --serial approve an agent before it arrives. Any device can claim those, and the first one gets the agent's
-token and passwords. So the code is safer, and servers and witnesses need it.
+token and the file of --config. So the machine inherits no passwords and no environment, nor does a diskless one. Servers and
+witnesses need the code.
 
 The machine inherits ssh keys, registries and more from the server that answers it; see "cairnctl help netboot". An approval
 holds for one installation.`
@@ -158,7 +159,10 @@ func printApproval(w io.Writer, m controlapi.Machine) error {
 	text := fmt.Sprintf("%s is %s. \"cairnctl machines list\" shows how far it is.\n", m.Name, m.State)
 	if m.Spec.Key == "" {
 		text += "Until " + m.Spec.Expires + ", any device that claims this MAC or serial number gets the token of this agent,\n" +
-			"and the passwords in its configuration, such as those of registries.\n"
+			"and all that you gave by --config.\n"
+	}
+	if len(m.Withheld) > 0 {
+		text += "It does not inherit " + strings.Join(m.Withheld, ", ") + ".\nOnly a machine that you approve by its code, and that is not diskless, gets secrets.\n"
 	}
 	if m.Spec.Diskless {
 		text += "Whenever it is off, a device that claims its hardware can take its place, until you delete its Node.\n"

@@ -177,6 +177,8 @@ type Machine struct {
 	Status Sighting `json:"status"`
 	// Inherits is the configuration that a replacement takes from the dead node, as YAML. Only the answer to an approval has it.
 	Inherits string `json:"inherits,omitempty"`
+	// Withheld names the secrets of the server that the machine does not inherit. Only the answer to an approval has it.
+	Withheld []string `json:"withheld,omitempty"`
 }
 
 // Node returns the name that the machine has got, or is to get. It is "" if nobody has chosen one.

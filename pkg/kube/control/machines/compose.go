@@ -94,8 +94,9 @@ func (r *Registry) compose(ctx context.Context, s controlapi.Approval, mac, last
 		identity.Cairn.Labels = map[string]string{nodeupgrade.DisklessLabel: "true"}
 	}
 	delete(before.Cairn.Labels, nodeupgrade.DisklessLabel)
+	site, _ := passedOn(server, s, identity.Cairn.Role)
 	var all []config.Source
-	for _, part := range []*config.Config{server.PassedOn(identity.Cairn.Role), before, identity} {
+	for _, part := range []*config.Config{site, before, identity} {
 		text, err := part.Marshal()
 		if err != nil {
 			return nil, err
@@ -113,6 +114,15 @@ func (r *Registry) compose(ctx context.Context, s controlapi.Approval, mac, last
 		return nil, refuse("its configuration would be wrong:\n%v", err)
 	}
 	return c, checkEncryption(s, c.Cairn.Encryption, wasEncrypted)
+}
+
+// passedOn returns what a machine inherits from the server, and the names of the secrets that it does not get. Only a code proves which
+// device asks. A diskless machine has shown one at its first start at most.
+func passedOn(server *config.Config, s controlapi.Approval, role string) (c *config.Config, withheld []string) {
+	if s.Key == "" || s.Diskless {
+		return server.PassedOnToAnybody()
+	}
+	return server.PassedOn(role), nil
 }
 
 // checkEncryption refuses an approval whose machine cannot encrypt, or would keep in clear what its predecessor has encrypted.

@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // List returns all Machines.
@@ -101,6 +102,9 @@ func (r *Registry) Approve(ctx context.Context, q controlapi.ApproveRequest) (co
 	r.Log.Info("machine approved", "machine", m.Name, "approval", fmt.Sprintf("%+v", m.Spec))
 	d := describe(m, nil)
 	d.Inherits = r.inherited(ctx, q.Replaces)
+	if server, err := config.Load(r.ConfigFile); err == nil { // compose has just read it
+		_, d.Withheld = passedOn(server, m.Spec, "")
+	}
 	return d, nil
 }
 
@@ -147,6 +151,9 @@ func choose(all []*machine, q *controlapi.ApproveRequest) (*machine, error) {
 			return nil, refuse("%q is not a hardware address such as 52:54:00:12:34:56", q.MAC)
 		}
 		q.MAC = mac.String()
+	}
+	if !table.Plain(q.Serial) {
+		return nil, refuse("a serial number is one line without control characters, not %q", q.Serial)
 	}
 	if q.MAC == "" && q.Serial != "" && placeholder.MatchString(q.Serial) {
 		return nil, refuse("many machines have the serial number %q; approve this one by its code or MAC", q.Serial)
