@@ -139,7 +139,9 @@ var formats = []format{
 			{"tokens-and-nodes", "pkg/cluster/join", "TokenPrefix NodePrefix key[A-Z]*"},
 			{"former-name", "pkg/cluster/join", "FormerName"},
 			{"settings", "pkg/cluster/join", "SettingsName settingsKey"},
-			{"kubeconfig", "pkg/kube/control/access", "recordPrefix recordKey"},
+			{"revocations", "pkg/cluster/revocation", "FileName Revocation"},
+			{"revocations", "pkg/cluster/join", "revocationPrefix"},
+			{"kubeconfig", "pkg/kube/control/access", "recordPrefix recordKey Unit"},
 			{"kubeconfig", "pkg/kube/controlapi", "Kubeconfig"},
 			{"kubernetes-version", "pkg/kube/control", "dataVersionKey"},
 			{"machine-config", "pkg/kube/control/machines", "configKey"},
@@ -165,6 +167,7 @@ var notFormats = map[string]string{
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
 		pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
+	"it reads a part of another format":       "pkg/backup/stage.Access.add",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",
 	"it counts the entries of another format": "pkg/backup.checkHeaderSize",
 }

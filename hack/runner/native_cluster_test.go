@@ -146,10 +146,10 @@ func testDeclared(t *testing.T, f *fleet, c *Cluster) {
 // testRefusals starts machines that must not come in, and reads the reason on their console and in their status.
 func testRefusals(t *testing.T, f *fleet) {
 	ctx := within(t, 3*time.Minute)
-	text := strings.TrimSpace(f.run(ctx, t, "shop-1", "cairnctl token show agent"))
+	text := strings.TrimSpace(f.run(ctx, t, "shop-1", "cairnctl token create"))
 	hash, rest, ok := strings.Cut(text, "::")
 	if !ok || !strings.HasPrefix(hash, "K10") {
-		t.Fatalf("cairnctl token show agent says %q", text)
+		t.Fatalf("cairnctl token create says %q", text)
 	}
 	wrongHash := "K10" + strings.Repeat("0", len(hash)-3) + "::" + rest
 	expired := strings.TrimSpace(f.run(ctx, t, "shop-1", "cairnctl token create --role agent --ttl 1s"))

@@ -40,8 +40,8 @@ func TestNativeMembers(t *testing.T) {
 	t.Run("an agent is deleted", func(t *testing.T) { testDeletedAgent(t, f) })
 }
 
-// testDeletedInService deletes the Node of an agent that runs: the cluster refuses it, and it joins again by itself, for
-// it has a token.
+// testDeletedInService deletes the Node of an agent that runs: the cluster refuses it, and it joins again once it has
+// a new token.
 func testDeletedInService(t *testing.T, f *fleet) {
 	mayRestart(t, "cart-1", "node") // it ends with its Node
 	ctx := within(t, 4*time.Minute)
@@ -54,6 +54,9 @@ func testDeletedInService(t *testing.T, f *fleet) {
 	if err := c.CoreV1().Nodes().Delete(ctx, "cart-1", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
+	f.staysOut("cart-1")
+	f.kill("cart-1")
+	f.mustStart(f.withNewToken("cart-1", "yard-1"))
 	err = poll(ctx, "cart-1 is a new Node and Ready", func(ctx context.Context) (bool, error) {
 		now, err := c.CoreV1().Nodes().Get(ctx, "cart-1", metav1.GetOptions{})
 		return err == nil && now.UID != node.UID && nodeReady(now), err
@@ -252,7 +255,7 @@ func testDeletedAgent(t *testing.T, f *fleet) {
 		t.Fatal(err)
 	}
 	begin = time.Now()
-	f.mustStart(f.specs[name])
+	f.mustStart(f.withNewToken(name, "yard-1"))
 	waitFresh(ctx, t, c, begin.Truncate(time.Second), name)
 	t.Logf("a new machine of the same name is Ready %.1f s after its power-on", time.Since(begin).Seconds())
 }

@@ -174,7 +174,7 @@ func (f *fleet) clusterState(ctx context.Context, name string) (controlapi.Clust
 func testReplacedInUse(t *testing.T, r *rotated) {
 	ctx := within(t, 12*time.Minute)
 	f := r.f
-	r.agent = strings.TrimSpace(f.run(ctx, t, "vault-1", "cairnctl token show agent"))
+	r.agent = strings.TrimSpace(f.run(ctx, t, "vault-1", "cairnctl token create --reusable"))
 	operator := f.door(ctx, t, "vault-1")
 	for _, node := range []string{"guard-1", "vault-2"} {
 		runCounter(ctx, t, r.doors["vault-1"], node)
@@ -406,7 +406,8 @@ func testJoinAfterRotation(t *testing.T, r *rotated) {
 	config := func(role, token string) string {
 		return fmt.Sprintf("cairn: {role: %s, server_url: %q, token: %q}\n", role, vaultURL, token)
 	}
-	if now := token("agent"); now == r.agent {
+	id := strings.Split(r.agent, ":")[2]
+	if now := token(id); now == r.agent {
 		t.Errorf("the token is %s still", now)
 	}
 	m := f.mustStart(brief(fleetSpec{name: "stranger", address: "10.88.0.100", config: config("agent", r.agent)}))
@@ -417,7 +418,7 @@ func testJoinAfterRotation(t *testing.T, r *rotated) {
 	t.Logf("with the token of before: %s", l.Text)
 	f.kill("stranger")
 	begin := time.Now()
-	f.mustStart(brief(fleetSpec{name: "guard-3", address: "10.88.0.98", config: config("agent", token("agent"))}))
+	f.mustStart(brief(fleetSpec{name: "guard-3", address: "10.88.0.98", config: config("agent", token(id))}))
 	f.mustStart(brief(fleetSpec{name: "vault-4", address: "10.88.0.94", config: config("server", does(t, f.machine("vault-2"), "cairnctl token create --role server"))}))
 	waitReady(ctx, t, r.doors["vault-1"].Cluster, "guard-3", "vault-4")
 	t.Logf("a new agent and a new server are Ready after %.1f s", time.Since(begin).Seconds())

@@ -276,12 +276,12 @@ func (s robbedShop) testRevoked(t *testing.T) {
 	does(t, s.server, "cat > /run/ana.yaml", text)
 	showsError(t, s.server, "kubectl --kubeconfig /run/ana.yaml --insecure-skip-tls-verify -s https://127.0.0.1:10250 get --raw /pods", "must be logged in")
 	shows(t, s.server, "cairnctl kubeconfig list", `(?s)tester .* valid for.*ana .* revoked|ana .* revoked.*tester .* valid for`)
-	does(t, s.server, owner+"token show agent && "+owner+"machines approve --serial PF3X1")
+	does(t, s.server, owner+"token show config && "+owner+"machines approve --serial PF3X1")
 	s.checkAudit(t,
 		"ana get secrets safe",
 		"cairnctl:boss@laptop from 192.0.2.9 create secrets cairn-kubeconfig-",
 		"cairnctl:boss@laptop from 192.0.2.9 update secrets cairn-kubeconfig-",
-		"cairnctl:boss@laptop from 192.0.2.9 get secrets cairn-token-agent",
+		"cairnctl:boss@laptop from 192.0.2.9 get secrets cairn-token-config",
 		"cairnctl:boss@laptop from 192.0.2.9 create machines serial-")
 }
 

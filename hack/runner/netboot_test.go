@@ -244,7 +244,7 @@ func TestNativeReplace(t *testing.T) {
 	waitReady(ctx, t, f.access(ctx, t, "shop-1"), "shop-1", "shop-2", "shop-3")
 	f.waitVoters(ctx, t, "shop-1", "shop-1", "shop-2", "shop-3")
 	m := f.machine("shop-1")
-	cluster, err := token.Parse(does(t, m, "cairnctl token show agent"))
+	cluster, err := token.Parse(does(t, m, "cairnctl token show config"))
 	must(t, err)
 	real := enroll.Request{Secret: strings.Repeat("a", 26), Hardware: enroll.Hardware{MAC: "52:54:00:00:00:13", Disks: []enroll.Disk{{Path: "/dev/sda", Holds: "ntfs"}}}}
 	thief := real

@@ -85,7 +85,7 @@ func (m *merger) checkRole(c *Config) {
 		m.lacks("a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server", "cairn", "role")
 	}
 	if c.Cairn.ServerURL != "" && c.Cairn.Token == "" {
-		m.lacks("joining a server needs cairn.token as well; `cairnctl token show agent` prints it there", "cairn", "server_url")
+		m.lacks("joining a server needs cairn.token as well; `cairnctl token create` prints one there", "cairn", "server_url")
 	}
 	if c.Cairn.AgentToken != "" && role != RoleServer {
 		m.problem("belongs on the first server only; a machine of the role "+role+" joins by cairn.token", "cairn", "agent_token")

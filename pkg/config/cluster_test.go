@@ -17,7 +17,7 @@ const pin = "K1000112233445566778899aabbccddeeff00112233445566778899aabbccddeeff
 var badCluster = []struct{ name, text, want string }{
 	{"role", "cairn: {role: master}\n", `1: cairn.role: must be server, agent or witness`},
 	{"role without server", "cairn:\n  token: hunter2\n  role: witness\n", "3: cairn.role: a machine of this role needs cairn.server_url as well, the https://HOST:6443 of a server"},
-	{"server without token", "cairn:\n  server_url: https://a\n", "2: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token show agent` prints it there"},
+	{"server without token", "cairn:\n  server_url: https://a\n", "2: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token create` prints one there"},
 	{"server_url", "cairn: {token: hunter2, server_url: 'http://a:6443'}\n", `1: cairn.server_url: must be https://HOST or https://HOST:6443 of a server that is up, and nothing after it`},
 	{"server_url path", "cairn: {token: hunter2, server_url: 'https://a:6443/x'}\n", `1: cairn.server_url: must be https://HOST or https://HOST:6443 of a server that is up, and nothing after it`},
 	{"token of half a pin", "cairn:\n  token: K10abc::server:hunter2\n", "2: cairn.token: the token's CA hash has 3 characters or others than 0-9a-f; it must have 64: copy the whole token again; a token is K10<64 hexadecimal digits>::ID:SECRET, as `cairnctl token` prints it, or a secret that does not begin with K10"},
@@ -170,9 +170,9 @@ func TestWhole(t *testing.T) {
 	}{
 		{"good in two", "cairn: {server_url: 'https://a'}\n", "cairn: {token: x}\n", "", ""},
 		{"good by line", "cairn: {server_url: 'https://a'}\n", "#\n", "cairn.token=x", ""},
-		{"no token", "hostname: a\n", "cairn:\n  server_url: https://a\n", "", "b.yaml:2: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token show agent` prints it there"},
+		{"no token", "hostname: a\n", "cairn:\n  server_url: https://a\n", "", "b.yaml:2: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token create` prints one there"},
 		{"an address that is a pod's elsewhere", "cairn: {server_url: 'https://a', token: x}\n", "cairn: {cluster: {node_ip: 10.42.0.7, pod_cidr: 'fd00::/56'}}\n", "", ""},
-		{"by line", "#\n", "#\n", "cairn.server_url=https://a", "kernel command line: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token show agent` prints it there"},
+		{"by line", "#\n", "#\n", "cairn.server_url=https://a", "kernel command line: cairn.server_url: joining a server needs cairn.token as well; `cairnctl token create` prints one there"},
 		{"overlap", "cairn:\n  cluster:\n    pod_cidr: 10.0.0.0/9\n", "cairn: {cluster: {service_cidr: 10.1.0.0/16}}\n", "",
 			"b.yaml:1: cairn.cluster.service_cidr: the pod network and the service network must not overlap; they are 10.0.0.0/9 and 10.1.0.0/16"},
 		{"datastore", "cairn:\n  datastore:\n    endpoint: postgres://u:p@h/x\n", "cairn: {server_url: 'https://a', token: x}\n", "",

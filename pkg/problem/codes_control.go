@@ -14,6 +14,8 @@ var (
 		"The server could not write certificates that are due. It uses those that it has.", controlRetries)
 	AuditLogInMemory = define("AuditLogInMemory", Error, ControlPlane, "The disk had no room for the audit log, so the log is in memory.",
 		"Free space on /var, then run `cairnctl restart control`.")
+	RevocationsNotSaved = define("RevocationsNotSaved", Warning, ControlPlane,
+		"The server could not write its copy of the revoked kubeconfigs, revoked tokens and removed nodes.", controlRetries)
 	ServerClockWrong = define("ServerClockWrong", Error, ControlPlane, "The server's clock differs from those of the other servers.",
 		"Set the clock that is wrong, or give the machines a time server.")
 

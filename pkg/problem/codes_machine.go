@@ -95,7 +95,7 @@ var (
 	BootPhaseFailed = define("BootPhaseFailed", Error, Settings, "A phase of the boot has failed.",
 		"Fix that, and restart the machine.")
 	AgentHasServerToken = define("AgentHasServerToken", Warning, Settings, "The token in an agent's configuration admits servers too.",
-		"Replace it by that of `cairnctl token show agent` on a server.")
+		"Replace it by that of `cairnctl token create` on a server.")
 	BootLoaderNotRenewed = define("BootLoaderNotRenewed", Warning, Settings, "A PC's disk did not get the shim and GRUB of the running release.",
 		"See `cairnctl help secure-boot`.")
 	UpgradeStalled = define("UpgradeStalled", Warning, Settings, "An upgrade has stopped or was refused before its trial.",

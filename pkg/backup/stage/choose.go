@@ -46,6 +46,8 @@ type Choice struct {
 	Keys, Config, Manifests, Static, StaticPods bool
 
 	Volumes []backup.Volume
+	// Access is who counts again, if this machine cannot know who was put out after the backup. Only Restore sets it.
+	Access *Access
 	// Notes tell the owner what stays out, and why.
 	Notes []string
 }

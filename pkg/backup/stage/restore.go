@@ -83,7 +83,9 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 		return Result{}, unchanged(err)
 	}
 	c := stager.Choice
-	if err := r.Confirm(b.Header, c); err != nil {
+	if c.forgetsRevocations(b.Header) {
+		stager.Review = func() error { return r.confirmAccess(b, stager) }
+	} else if err := r.Confirm(b.Header, c); err != nil {
 		return Result{}, err
 	}
 	plan, err := stager.Run(ctx, b)

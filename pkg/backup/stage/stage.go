@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -36,6 +37,8 @@ type Stager struct {
 	// MakeStore makes the directory of a new store's only member from a snapshot.
 	MakeStore func(ctx context.Context, dir, snapshot string) error
 	FromSeed  bool // see restore.Plan
+	// Review, unless it is nil, is called once when the snapshot is unpacked, before the volumes. Its error ends Run.
+	Review func() error
 }
 
 // Run unpacks and checks b, and saves the plan for the next boot. It replaces a restore that was staged before. After an error
@@ -94,13 +97,23 @@ func (s Stager) unpack(ctx context.Context, b *backup.Reader) (err error) {
 		}
 		extractors[v.Name] = e
 	}
+	review := func() error { return nil }
+	if s.Review != nil {
+		review = sync.OnceValue(s.Review)
+	}
 	_, err = b.Unpack(ctx, s.staged(""), func(v backup.Volume, name string, h *tar.Header, content io.Reader) error {
+		if err := review(); err != nil {
+			return err
+		}
 		if e := extractors[v.Name]; e != nil {
 			return e.Add(name, h, content)
 		}
 		return nil
 	})
-	return err
+	if err != nil {
+		return err
+	}
+	return review()
 }
 
 // addCluster completes the staged files of a server.

@@ -86,22 +86,30 @@ func (k Keys) Check(key string, value []byte) (encrypted bool, err error) {
 	if !isSecret || !hasPrefix {
 		return false, nil
 	}
-	if parts := bytes.SplitN(rest, []byte(":"), 4); len(parts) == 4 {
-		provider, keyName, ciphertext := string(parts[0]), string(parts[2]), parts[3]
-		for _, secret := range k.secrets[provider+":"+keyName] {
-			if provider != "secretbox" || opens(secret, ciphertext) {
-				return true, nil
-			}
-		}
+	if _, ok := k.decrypt(rest); ok {
+		return true, nil
 	}
 	return true, fmt.Errorf("cannot decrypt the Secret %s: %w", name, ErrNoKey)
 }
 
-// opens reports whether secret decrypts a nonce and a box to an object of Kubernetes.
-func opens(secret, ciphertext []byte) bool {
-	if len(secret) != keySize || len(ciphertext) < nonceSize {
-		return false
+// decrypt returns the object in a value without encryptedPrefix, and whether k has its key. The object is nil unless the provider is secretbox.
+func (k Keys) decrypt(value []byte) (object []byte, hasKey bool) {
+	parts := bytes.SplitN(value, []byte(":"), 4)
+	if len(parts) != 4 {
+		return nil, false
 	}
-	plain, ok := secretbox.Open(nil, ciphertext[nonceSize:], (*[nonceSize]byte)(ciphertext), (*[keySize]byte)(secret))
-	return ok && bytes.HasPrefix(plain, []byte(objectPrefix))
+	provider, keyName, ciphertext := string(parts[0]), string(parts[2]), parts[3]
+	for _, secret := range k.secrets[provider+":"+keyName] {
+		if provider != "secretbox" {
+			return nil, true
+		}
+		if len(secret) != keySize || len(ciphertext) < nonceSize {
+			continue
+		}
+		plain, ok := secretbox.Open(nil, ciphertext[nonceSize:], (*[nonceSize]byte)(ciphertext), (*[keySize]byte)(secret))
+		if ok && bytes.HasPrefix(plain, []byte(objectPrefix)) {
+			return plain, true
+		}
+	}
+	return nil, false
 }

@@ -75,6 +75,9 @@ func (s *Server) admit(ctx context.Context, o *opened) (*answer, error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := s.checkRemovals(ctx, o, have); err != nil {
+		return nil, err
+	}
 	if _, err := s.decide(ctx, c, have); err != nil {
 		return nil, err
 	}
@@ -139,7 +142,7 @@ func (s *Server) checkRotation(ctx context.Context) error {
 	}
 	return &later{error: errors.New("the cluster's CAs are being replaced, and no server can join until that is done; " +
 		"\"cairnctl cluster status\" on a server says what it waits for; a server that is to join anew must be removed first, " +
-		"with \"kubectl delete node NAME\"")}
+		"with \"kubectl delete node NAME\", and then needs a new token")}
 }
 
 // checkVersion refuses a machine whose Kubernetes is newer than the apiserver's by more than a patch, which a kubelet must

@@ -15,7 +15,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
 // TestWire looks at what an eavesdropper would see, and repeats it.
@@ -141,7 +140,7 @@ func TestNoServerCertificateOfNodes(t *testing.T) {
 		s := httptest.NewUnstartedServer(c.server.Handler())
 		s.TLS = &tls.Config{Certificates: []tls.Certificate{pair}}
 		s.StartTLS()
-		o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+		o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 		o.ServerURL = s.URL
 		wantRefusal(t, o, run(t, o), CodeCA)
 		s.Close()
@@ -161,7 +160,7 @@ func TestRateLimit(t *testing.T) {
 	if !errors.As(err, &l) || IsRefusal(err) || l.after <= 0 || l.after > sourceRate || wait < l.after {
 		t.Fatalf("Run = %v (pause %v); want to be told to come back", err, wait)
 	}
-	good, _ := c.machine(membership.Agent, "b", c.token(token.Agent))
+	good, _ := c.machine(membership.Agent, "b", c.token(agentToken))
 	if err := run(t, good); err == nil {
 		t.Error("a source with too many failures was answered")
 	}

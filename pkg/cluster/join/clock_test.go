@@ -114,7 +114,7 @@ func TestClockOfLiars(t *testing.T) {
 		c.server.Handler().ServeHTTP(w, r)
 	}), c.dir+"/server/tls")
 	h := &handClock{c: c, unset: true}
-	o, status := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, status := c.machine(membership.Agent, "a", c.token(agentToken))
 	o.ServerURL, o.now, o.Clock = liar.URL, h.now, h
 	if err := run(t, o); err == nil || IsRefusal(err) || !strings.Contains(*status, "says two times") || h.sets > 0 || asked.Load() != 1 {
 		t.Errorf("Run = %v after %d questions, clock set %d times", err, asked.Load(), h.sets)
@@ -145,7 +145,7 @@ func TestClockOfLiars(t *testing.T) {
 func TestClockSetOnce(t *testing.T) {
 	c := newCluster(t)
 	h := &handClock{c: c, off: -year, unset: true}
-	o, status := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, status := c.machine(membership.Agent, "a", c.token(agentToken))
 	o.Clock = h
 	o.now = func() time.Time { return c.clock().Add(-year) } // somebody sets it back
 	tries := 0

@@ -89,7 +89,7 @@ func (j Joiner) enter(ctx context.Context, a *answer, key *ecdsa.PrivateKey) err
 	if j.Role == membership.Agent && a.TokenRole == membership.Server {
 		m.ServerToken = token.Mark(j.Token)
 		j.Log.Warn("join: this agent's cairn.token admits servers as well, which get every key of the cluster: replace it by the token of " +
-			"\"cairnctl token show agent\", or by cairn.agent_token of the first server")
+			"\"cairnctl token create\", or by cairn.agent_token of the first server")
 	}
 	if err := errors.Join(m.Validate(), j.check(a, key)); err != nil {
 		return fmt.Errorf("the answer of %s: %w", a.from, err)

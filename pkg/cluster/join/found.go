@@ -30,9 +30,9 @@ type FoundOptions struct {
 	Log              *slog.Logger // nil: none
 }
 
-// Found creates what machines need to join: a token for agents, the configuration's tokens, the cluster's settings, and
-// the record of the server's name. It makes no token for servers unless the configuration has one. It keeps what exists,
-// except that the configuration's tokens follow the configuration. The founding server calls it at each start of its control plane.
+// Found creates what machines need to join: the configuration's tokens, the cluster's settings, and the record of the
+// server's name. It makes no other token. It keeps what exists, except that the configuration's tokens follow the configuration.
+// The founding server calls it at each start of its control plane.
 func Found(ctx context.Context, client kubernetes.Interface, f FoundOptions) error {
 	if f.Log == nil {
 		f.Log = slog.New(slog.DiscardHandler)
@@ -41,9 +41,6 @@ func Found(ctx context.Context, client kubernetes.Interface, f FoundOptions) err
 		return err
 	}
 	if err := createSettings(ctx, client, f.Settings); err != nil {
-		return err
-	}
-	if err := createAgentToken(ctx, client); err != nil {
 		return err
 	}
 	if err := f.keepConfigToken(ctx, client, token.Config, f.Token, membership.Server); err != nil {
@@ -55,23 +52,10 @@ func Found(ctx context.Context, client kubernetes.Interface, f FoundOptions) err
 	return Record(ctx, client, f.Node, f.Identity, membership.Server, f.FormerIdentities...)
 }
 
-// createAgentToken makes the token that each cluster has, unless it exists.
-func createAgentToken(ctx context.Context, client kubernetes.Interface) error {
-	return change(ctx, client, TokenPrefix+token.Agent, func(s *corev1.Secret) (*corev1.Secret, error) {
-		if s != nil {
-			return s, nil
-		}
-		return newToken(token.Agent, TokenRequest{Role: string(membership.Agent), Description: "made with the cluster"}, time.Now()), nil
-	})
-}
-
-// configKeys are the keys by which the first server's configuration holds tokens, by the tokens' ids.
-var configKeys = map[string]string{token.Config: "cairn.token", token.ConfigAgent: "cairn.agent_token"}
-
 // keepConfigToken makes the token id from its text in the configuration. If that is another token of the cluster, it only
 // notes which: that token keeps its role, and ends when it expires or is revoked.
 func (f FoundOptions) keepConfigToken(ctx context.Context, client kubernetes.Interface, id, text string, role membership.Role) error {
-	key := configKeys[id]
+	key := token.ConfigKey(id)
 	t, problem := token.Parse(text)
 	if problem != nil {
 		if text != "" { // the cluster starts all the same
@@ -143,7 +127,7 @@ func insteadOf(ctx context.Context, client kubernetes.Interface, keys keyring, t
 		return "", err
 	}
 	for _, r := range tokens {
-		if configKeys[r.ID] == "" && r.secret != "" && sameText(r.secret, t.Secret) {
+		if token.ConfigKey(r.ID) == "" && r.secret != "" && sameText(r.secret, t.Secret) {
 			return r.ID, nil
 		}
 	}

@@ -34,8 +34,8 @@ import (
 const (
 	kubernetesVersion = "v1.36.4"
 	plainSecret       = "correct-horse-battery"
-	// serverToken is the id of a lasting token for servers, as an owner may create one.
-	serverToken = "server"
+	// serverToken and agentToken are the ids of lasting tokens, as an owner may create them.
+	serverToken, agentToken = "server", "agent"
 )
 
 // cluster is a server that serves over TLS with a real apiserver's certificate, on client-go's fake API.
@@ -124,7 +124,7 @@ func newCluster(t *testing.T) *cluster {
 		t.Fatal(err)
 	}
 	c.found(plainSecret)
-	c.add(newToken(serverToken, TokenRequest{Role: "server"}, c.now))
+	c.add(newToken(serverToken, TokenRequest{Role: "server"}, c.now), newToken(agentToken, TokenRequest{Role: "agent"}, c.now))
 	c.add(&discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Name: "kubernetes", Namespace: "default", Labels: map[string]string{discoveryv1.LabelServiceName: "kubernetes"}},
 		Ports:      []discoveryv1.EndpointPort{{Name: new("https"), Port: new(int32(6443))}},

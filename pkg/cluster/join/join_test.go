@@ -49,7 +49,7 @@ func TestJoinAsEachRole(t *testing.T) {
 		peers []string
 		want  []string
 	}{
-		{membership.Agent, c.token(token.Agent), nil, []string{
+		{membership.Agent, c.token(agentToken), nil, []string{
 			"node/identity.pem", "node/membership.json", "node/tls/client-ca.crt", "node/tls/kubelet-ca.crt", "node/tls/kubelet-client.pem",
 			"node/tls/kubelet-server.pem", "node/tls/server-ca.crt",
 		}},
@@ -183,31 +183,31 @@ func TestRefusals(t *testing.T) {
 		code   Code
 		tells  []string
 	}{
-		{name: "wrong CA", role: membership.Agent, token: otherPin(t, c.token(token.Agent)), code: CodeCA,
+		{name: "wrong CA", role: membership.Agent, token: otherPin(t, c.token(agentToken)), code: CodeCA,
 			tells: []string{"another cluster", "in between", token.Pin([]byte("another"))}},
-		{name: "wrong secret", role: membership.Agent, token: wrong(c.token(token.Agent), "guess"), code: CodeToken, tells: []string{"token agent"}},
+		{name: "wrong secret", role: membership.Agent, token: wrong(c.token(agentToken), "guess"), code: CodeToken, tells: []string{"token agent"}},
 		{name: "wrong plain secret", role: membership.Agent, token: "guess", code: CodeToken, tells: []string{"in between"}},
 		{name: "revoked token", role: membership.Server, token: unknown, code: CodeToken, tells: []string{revokedID, "revoked"}},
-		{name: "agent's token for a server", role: membership.Server, token: c.token(token.Agent), code: CodeRole, tells: []string{"agents only"}},
-		{name: "agent's token for a witness", role: membership.Witness, token: c.token(token.Agent), code: CodeRole},
-		{name: "name of a live node", role: membership.Agent, node: "taken", token: c.token(token.Agent), code: CodeName, tells: []string{"two nodes with one name", "taken"}},
-		{name: "server's name with an agent's token", role: membership.Agent, node: "first", token: c.token(token.Agent), code: CodeRole, tells: []string{"first", "server"}},
+		{name: "agent's token for a server", role: membership.Server, token: c.token(agentToken), code: CodeRole, tells: []string{"agents only"}},
+		{name: "agent's token for a witness", role: membership.Witness, token: c.token(agentToken), code: CodeRole},
+		{name: "name of a live node", role: membership.Agent, node: "taken", token: c.token(agentToken), code: CodeName, tells: []string{"two nodes with one name", "taken"}},
+		{name: "server's name with an agent's token", role: membership.Agent, node: "first", token: c.token(agentToken), code: CodeRole, tells: []string{"first", "server"}},
 		{name: "server's name as an agent", role: membership.Agent, node: "first", token: c.token(serverToken), code: CodeRole, tells: []string{"kubectl delete node first"}},
-		{name: "no name", role: membership.Agent, node: "Shop_1", token: c.token(token.Agent), code: CodeName, tells: []string{"Shop_1"}},
-		{name: "newer Kubernetes", role: membership.Agent, token: c.token(token.Agent), change: func(o *Joiner) { o.Version = "v1.37.0" }, code: CodeVersion,
+		{name: "no name", role: membership.Agent, node: "Shop_1", token: c.token(agentToken), code: CodeName, tells: []string{"Shop_1"}},
+		{name: "newer Kubernetes", role: membership.Agent, token: c.token(agentToken), change: func(o *Joiner) { o.Version = "v1.37.0" }, code: CodeVersion,
 			tells: []string{"v1.37.0", "v1.36.4"}},
 		{name: "other pods", role: membership.Server, token: c.token(serverToken), code: CodeSettings, tells: []string{"cairn.cluster.pod_cidr", "10.9.0.0/16", "10.42.0.0/16"},
 			change: func(o *Joiner) {
 				o.Settings.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}
 			}},
-		{name: "other flannel", role: membership.Agent, token: c.token(token.Agent), code: CodeSettings, tells: []string{"cairn.cluster.flannel", "vxlan"},
+		{name: "other flannel", role: membership.Agent, token: c.token(agentToken), code: CodeSettings, tells: []string{"cairn.cluster.flannel", "vxlan"},
 			change: func(o *Joiner) { o.Settings = &membership.Settings{Flannel: "vxlan"} }},
 		{name: "other datastore", role: membership.Server, token: c.token(serverToken), code: CodeSettings,
 			tells:  []string{"cairn.datastore is PostgreSQL here and the servers' own store in the cluster", "or none if they have none"},
 			change: func(o *Joiner) { o.Settings.Datastore = membership.Postgres }},
 		{name: "no datastore", role: membership.Server, token: c.token(serverToken), code: CodeRequest, tells: []string{"where it keeps Kubernetes' state"},
 			change: func(o *Joiner) { o.Settings = nil }},
-		{name: "address taken", role: membership.Agent, token: c.token(token.Agent), code: CodeAddress, tells: []string{"192.0.2.50", "neighbour"},
+		{name: "address taken", role: membership.Agent, token: c.token(agentToken), code: CodeAddress, tells: []string{"192.0.2.50", "neighbour"},
 			change: func(o *Joiner) { o.Addresses = []netip.Addr{netip.MustParseAddr("192.0.2.50")} }},
 		{name: "no token", role: membership.Agent, code: CodeConfig, tells: []string{"cairn.token"}},
 		{name: "half a token", role: membership.Agent, token: "K10abc", code: CodeConfig, tells: []string{"cairn.token", "whole"}},
@@ -303,7 +303,7 @@ func TestOneTimeTokenRace(t *testing.T) {
 // TestNameRace lets many machines ask for one name at the same moment.
 func TestNameRace(t *testing.T) {
 	c := newCluster(t)
-	if n := c.race(c.token(token.Agent), func(int) string { return "one" }); n != 1 {
+	if n := c.race(c.token(agentToken), func(int) string { return "one" }); n != 1 {
 		t.Errorf("%d machines got one name; want 1", n)
 	}
 }
@@ -371,7 +371,7 @@ func TestClocks(t *testing.T) {
 	}
 	// A server that does not say its time, and whose certificate is not valid yet by this machine's clock.
 	s := c.serve(dateless(c.server.Handler()), c.dir+"/server/tls")
-	o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 	o.ServerURL = s.URL
 	past := c.clock().Add(-30 * 24 * time.Hour)
 	o.now = func() time.Time { return past }
@@ -417,7 +417,7 @@ func TestUnreachable(t *testing.T) {
 		gone:                           "nothing listens",
 		"https://no-such-host.invalid": "is not known",
 	} {
-		o, status := c.machine(membership.Agent, "a", c.token(token.Agent))
+		o, status := c.machine(membership.Agent, "a", c.token(agentToken))
 		o.ServerURL = url
 		var pauses []time.Duration
 		o.pause = func(_ context.Context, d time.Duration) error {
@@ -527,7 +527,7 @@ func TestRunRetries(t *testing.T) {
 		}
 		c.server.Handler().ServeHTTP(w, r)
 	}), c.dir+"/server/tls")
-	o, status := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, status := c.machine(membership.Agent, "a", c.token(agentToken))
 	o.ServerURL = s.URL
 	tries := 0
 	o.pause = func(context.Context, time.Duration) error {

@@ -50,7 +50,7 @@ func (c claim) decide(have *record, h heard) error {
 				"choose another hostname, or use a token for servers", c.Name, have.Role)
 		}
 		if have.Role != c.Role {
-			return refuse(CodeRole, "%s is a %s of this cluster and cannot join as %s: remove it first (%s), or choose another hostname",
+			return refuse(CodeRole, "%s is a %s of this cluster and cannot join as %s: remove it first (%s) and create a new token, or choose another hostname",
 				c.Name, have.Role, c.Role, removal(have.NodeRecord))
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
 func TestNodeNames(t *testing.T) {
@@ -47,9 +46,9 @@ func (c *cluster) again(t *testing.T, o Joiner, limit time.Duration, beat func()
 
 func TestNames(t *testing.T) {
 	c := newCluster(t)
-	first, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	first, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	mustRun(t, first)
-	wiped := func() Joiner { o, _ := c.machine(membership.Agent, "shop", c.token(token.Agent)); return o }
+	wiped := func() Joiner { o, _ := c.machine(membership.Agent, "shop", c.token(agentToken)); return o }
 
 	o := wiped()
 	wantRefusal(t, o, run(t, o), CodeName, "joined as shop") // the first is still starting
@@ -88,10 +87,10 @@ func TestNames(t *testing.T) {
 // TestOutage asks for the name of a node that could not be heard, because the cluster could not be written to.
 func TestOutage(t *testing.T) {
 	c := newCluster(t)
-	first, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	first, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	mustRun(t, first)
 	c.heartbeat("shop")
-	o, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	wantRefusal(t, o, run(t, o), CodeName)
 	c.advance(10 * time.Minute) // nobody is answered, nothing is written
 	wantRefusal(t, o, run(t, o), CodeName)
@@ -135,7 +134,7 @@ func TestWitnessNames(t *testing.T) {
 func TestAddressesOfAgents(t *testing.T) {
 	c := newCluster(t)
 	address := netip.MustParseAddr("192.0.2.60")
-	liar, _ := c.machine(membership.Agent, "liar", c.token(token.Agent))
+	liar, _ := c.machine(membership.Agent, "liar", c.token(agentToken))
 	liar.Addresses = []netip.Addr{address} // nobody looked yet whether it has it
 	mustRun(t, liar)
 	c.heartbeat("liar")
@@ -154,7 +153,7 @@ func TestAddressesOfAgents(t *testing.T) {
 		t.Errorf("record %+v, %v; want the server's addresses", r, err)
 	}
 	// From now on they are the server's, also while it starts.
-	third, _ := c.machine(membership.Agent, "third", c.token(token.Agent))
+	third, _ := c.machine(membership.Agent, "third", c.token(agentToken))
 	third.Addresses = []netip.Addr{address, netip.MustParseAddr("2001:db8::61")}
 	wantRefusal(t, third, run(t, third), CodeAddress, "honest", "192.0.2.60")
 	c.heartbeat("honest")

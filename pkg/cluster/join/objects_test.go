@@ -18,7 +18,7 @@ import (
 func TestFoundIsIdempotent(t *testing.T) {
 	c := newCluster(t)
 	texts := map[string]string{}
-	for _, id := range []string{serverToken, token.Agent, token.Config} {
+	for _, id := range []string{serverToken, agentToken, token.Config} {
 		texts[id] = c.token(id)
 	}
 	before := c.identityOf("first")
@@ -40,12 +40,12 @@ func TestFoundIsIdempotent(t *testing.T) {
 	if s, err := LoadSettings(t.Context(), c.client); err != nil || s.Flannel != "wireguard" {
 		t.Errorf("settings %+v, %v", s, err)
 	}
-	// A revoked token of the cluster comes back with another secret.
-	if err := RevokeToken(t.Context(), c.client, token.Agent); err != nil {
+	// Earlier releases made this token again.
+	if err := RevokeToken(t.Context(), c.client, agentToken); err != nil {
 		t.Fatal(err)
 	}
 	c.found(plainSecret)
-	if c.token(token.Agent) == texts[token.Agent] {
+	if _, err := getToken(t.Context(), c.client, agentToken); !IsRefusal(err) {
 		t.Error("the revoked token came back")
 	}
 }
@@ -179,7 +179,7 @@ func TestBeforeFound(t *testing.T) {
 	if _, err := LoadSettings(t.Context(), c.client); !apierrors.IsNotFound(err) {
 		t.Errorf("LoadSettings = %v; want NotFound", err)
 	}
-	o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 	if err := run(t, o); err == nil || IsRefusal(err) {
 		t.Errorf("Run = %v; want an error that passes", err)
 	}

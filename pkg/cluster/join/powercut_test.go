@@ -11,7 +11,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
@@ -47,8 +46,8 @@ func TestPowerCuts(t *testing.T) {
 		found bool
 		late  bool
 	}{
-		{"agent", membership.Agent, c.token(token.Agent), false, false},
-		{"agent-late", membership.Agent, c.token(token.Agent), false, true},
+		{"agent", membership.Agent, c.token(agentToken), false, false},
+		{"agent-late", membership.Agent, c.token(agentToken), false, true},
 		{"witness", membership.Witness, c.token(serverToken), false, true},
 		{"server", membership.Server, once, false, false},
 		{"first", membership.Server, "", true, false},

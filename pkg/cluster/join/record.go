@@ -267,13 +267,9 @@ func getRecord(ctx context.Context, client kubernetes.Interface, name string) (*
 	return recordIn(s)
 }
 
-// Forget removes the record of a node. Its machine then needs a token to come back. An unknown name is no error.
+// Forget removes the record of a node. Its machine then needs a token to come back; unlike after Remove, any will do. An unknown name is no error.
 func Forget(ctx context.Context, client kubernetes.Interface, name string) error {
-	err := client.CoreV1().Secrets(Namespace).Delete(ctx, NodePrefix+name, metav1.DeleteOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("forget node %s: %w", name, err)
-	}
-	return nil
+	return deleteSecret(ctx, client, NodePrefix+name, nil)
 }
 
 // ForgetWitnesses removes the records of witnesses that are no members of the store any more, so that they get no further

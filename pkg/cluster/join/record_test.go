@@ -12,7 +12,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
 func (c *cluster) secretOf(node string) *corev1.Secret {
@@ -26,7 +25,7 @@ func (c *cluster) secretOf(node string) *corev1.Secret {
 
 func TestRecord(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	mustRun(t, o)
 	addresses := []netip.Addr{netip.MustParseAddr("::ffff:192.0.2.7"), netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("192.0.2.7")}
 	for range 2 {
@@ -83,7 +82,7 @@ func TestRecord(t *testing.T) {
 // TestRecordOfTheSameMachine keeps what was recorded of a machine that joins again, and nothing of another's.
 func TestRecordOfTheSameMachine(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	mustRun(t, o)
 	address := []netip.Addr{netip.MustParseAddr("192.0.2.7")}
 	fill := func() {
@@ -119,7 +118,7 @@ func TestRecordOfTheSameMachine(t *testing.T) {
 	}
 	c.heartbeat("shop")
 	c.ready("shop", corev1.ConditionUnknown)
-	other, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	other, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	mustRun(t, other)
 	want("another machine", "", "")
 	fill()

@@ -12,7 +12,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
 // counted serves the cluster and counts what it is asked.
@@ -125,7 +124,7 @@ func TestRemovedAndRestored(t *testing.T) {
 // TestRemovedAgentGetsNewKeys joins again with a certificate that is valid, and whose key the cluster forgot.
 func TestRemovedAgentGetsNewKeys(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "shop", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
 	m := mustRun(t, o)
 	path := pki.PairFile(o.path(nodeTLS), pki.KubeletClient)
 	old, err := loadLeaf(path)

@@ -48,7 +48,7 @@ func (s *Server) renew(ctx context.Context, from string, body []byte) (any, erro
 }
 
 func (s *Server) renewed(ctx context.Context, q *renewal, identity string) (*answer, error) {
-	removed := refuse(CodeRemoved, "the node %s was removed from the cluster: to let the machine join again, restart it with a valid cairn.token; "+
+	removed := refuse(CodeRemoved, "the node %s was removed from the cluster: to let the machine join again, restart it with a new cairn.token; "+
 		"otherwise return it to its factory state with \"cairnctl reset\"", logged(q.Node))
 	if len(validation.IsDNS1123Subdomain(q.Node)) > 0 || len(q.Node) > maxName {
 		return nil, removed // no such node was ever admitted

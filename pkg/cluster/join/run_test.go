@@ -21,7 +21,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
-	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
 // first returns the options of a first server.
@@ -389,7 +388,7 @@ func TestDatastoreStays(t *testing.T) {
 
 func TestRenamedAgent(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "old", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "old", c.token(agentToken))
 	mustRun(t, o)
 	o.Node = "new"
 	o.ObtainNode = c.obtain(&o)
@@ -416,7 +415,7 @@ func TestRenamedAgent(t *testing.T) {
 
 func TestRenew(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 	m := mustRun(t, o)
 	// Off for so long that all its certificates ended; the servers went on renewing theirs.
 	c.advance(3 * 365 * 24 * time.Hour)
@@ -544,7 +543,7 @@ func TestWitnessRenewsItsStore(t *testing.T) {
 // TestRenewBringsCAs replaces a CA's certificate on the machine when the cluster has another for the same key.
 func TestRenewBringsCAs(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 	m := mustRun(t, o)
 	file := pki.CertFile(c.dir+"/server/tls", pki.KubeletCA)
 	old, err := os.ReadFile(file)
@@ -569,7 +568,7 @@ func TestRenewBringsCAs(t *testing.T) {
 
 func TestObtainNodeFails(t *testing.T) {
 	c := newCluster(t)
-	o, _ := c.machine(membership.Agent, "a", c.token(token.Agent))
+	o, _ := c.machine(membership.Agent, "a", c.token(agentToken))
 	obtain := o.ObtainNode
 	o.ObtainNode = func(context.Context, tls.Certificate, []string, membership.Settings) error { return fs.ErrPermission }
 	if err := run(t, o); !errors.Is(err, fs.ErrPermission) {

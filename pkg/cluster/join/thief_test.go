@@ -62,13 +62,13 @@ func TestWriterOfSecrets(t *testing.T) {
 	wantRefusal(t, o, run(t, o), CodeToken)
 }
 
-func TestNoTokenForServers(t *testing.T) {
+func TestNewClusterHasNoToken(t *testing.T) {
 	c := newCluster(t)
 	c.client = fake.NewClientset()
 	c.found("")
 	all, err := ListTokens(t.Context(), c.client)
-	if err != nil || len(all) != 1 || all[0].Role != "agent" {
-		t.Errorf("a new cluster has the tokens %+v, %v; want one for agents", all, err)
+	if err != nil || len(all) > 0 {
+		t.Errorf("a new cluster has the tokens %+v, %v; want none", all, err)
 	}
 }
 

@@ -26,7 +26,7 @@ func TestConfigurationHoldsAnotherToken(t *testing.T) {
 		return run(t, o)
 	}
 	made, madeID := c.create(TokenRequest{TTL: 24 * time.Hour})
-	for name, text := range map[string]string{"agent": c.token(token.Agent), madeID: made} {
+	for name, text := range map[string]string{"agent": c.token(agentToken), madeID: made} {
 		t.Run(name, func(t *testing.T) {
 			secret := text[strings.LastIndex(text, ":")+1:]
 			forms := []string{text, secret, token.Token{Pin: pin, ID: token.Config, Secret: secret}.String()}
@@ -146,7 +146,7 @@ func TestOneTimeTokenOfOneMachine(t *testing.T) {
 // TestOutsidersLockNobodyOut fails from many addresses, which none but those who share a guessable secret notice.
 func TestOutsidersLockNobodyOut(t *testing.T) {
 	c := newCluster(t)
-	member, _ := c.machine(membership.Agent, "member", c.token(token.Agent))
+	member, _ := c.machine(membership.Agent, "member", c.token(agentToken))
 	m := mustRun(t, member)
 	from := 0
 	ask := func(path, id string) int {
@@ -162,7 +162,7 @@ func TestOutsidersLockNobodyOut(t *testing.T) {
 		if code := ask(RenewPath, ""); code != http.StatusBadRequest {
 			t.Fatalf("renewal without a signature: %d", code)
 		}
-		if code := ask(JoinPath, token.Agent); code != http.StatusUnauthorized {
+		if code := ask(JoinPath, agentToken); code != http.StatusUnauthorized {
 			t.Fatalf("wrong secret of a made token: %d", code)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // Keys of a token's Secret. None has a value by which a reader could join.
@@ -194,6 +195,8 @@ func (r TokenRequest) check() error {
 		return refuse(CodeExpired, "a token cannot expire %v ago", -r.TTL)
 	case !role.Known():
 		return refuse(CodeRole, "a token's role is server, agent or witness, not %q", r.Role)
+	case !table.Plain(r.Description):
+		return refuse(CodeRequest, "a token's description is one line without control characters, not %q", r.Description)
 	case r.Node != "":
 		return checkNodeName(r.Node)
 	case role == membership.Witness:
@@ -245,18 +248,24 @@ func newToken(id string, r TokenRequest, now time.Time) *corev1.Secret {
 	return s
 }
 
-// RevokeToken ends a token. Nodes that joined with it stay. The founding server replaces the token agent when its
-// control plane starts next. Those of its configuration can only be removed there.
+// RevokeToken ends a token. Nodes that joined with it stay. Those of the first server's configuration can only be removed there.
 func RevokeToken(ctx context.Context, client kubernetes.Interface, id string) error {
-	if key := configKeys[id]; key != "" {
+	if key := token.ConfigKey(id); key != "" {
 		return refuse(CodeToken, "the token %s is %s of the first server's configuration: change or remove it there", id, key)
 	}
-	if _, err := getToken(ctx, client, id); err != nil {
+	t, err := getToken(ctx, client, id)
+	if err != nil {
 		return err
 	}
-	err := client.CoreV1().Secrets(Namespace).Delete(ctx, TokenPrefix+id, metav1.DeleteOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
+	var unrecorded error
+	if now := time.Now(); !t.expired(now) {
+		unrecorded = createRevocation(ctx, client, t.revocation(now))
+	}
+	if err := deleteSecret(ctx, client, TokenPrefix+id, nil); err != nil {
 		return fmt.Errorf("revoke token %s: %w", id, err)
+	}
+	if unrecorded != nil {
+		return fmt.Errorf("the token %s is revoked, but a restore would bring it back: %w", id, unrecorded)
 	}
 	return nil
 }
@@ -268,7 +277,7 @@ func TokenText(ctx context.Context, client kubernetes.Interface, k Keys, id stri
 		return "", err
 	}
 	if r.instead != "" {
-		return "", refuse(CodeToken, "%s of the first server's configuration is the token %s: see \"cairnctl token\" for that one", configKeys[id], r.instead)
+		return "", refuse(CodeToken, "%s of the first server's configuration is the token %s: see \"cairnctl token\" for that one", token.ConfigKey(id), r.instead)
 	}
 	keys, err := k.load()
 	if err != nil {

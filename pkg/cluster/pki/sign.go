@@ -16,6 +16,7 @@ import (
 type Request struct {
 	User      string   // becomes the common name
 	Groups    []string // become the organizations
+	Units     []string // become the organizational units, which Kubernetes ignores
 	Usages    []x509.ExtKeyUsage
 	DNSNames  []string
 	Addresses []netip.Addr
@@ -37,7 +38,7 @@ func (r Request) template(issuer *x509.Certificate) *x509.Certificate {
 		end = issuer.NotAfter
 	}
 	return &x509.Certificate{
-		Subject:               pkix.Name{CommonName: r.User, Organization: r.Groups},
+		Subject:               pkix.Name{CommonName: r.User, Organization: r.Groups, OrganizationalUnit: r.Units},
 		NotBefore:             c.notBefore(),
 		NotAfter:              end,
 		KeyUsage:              x509.KeyUsageDigitalSignature,

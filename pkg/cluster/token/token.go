@@ -27,14 +27,17 @@ const (
 	idLength    = 6
 )
 
-// Ids of the tokens that every cluster has.
+// Config and ConfigAgent are the ids of cairn.token and cairn.agent_token of the first server's own configuration. A person chose
+// their secrets. Config admits servers, agents and witnesses, and ConfigAgent admits agents.
 const (
-	Agent = "agent" // admits agents
-	// Config and ConfigAgent are cairn.token and cairn.agent_token of the first server's own configuration. A person chose
-	// their secrets. Config admits servers, agents and witnesses, and ConfigAgent admits agents.
 	Config      = "config"
 	ConfigAgent = "config-agent"
 )
+
+// ConfigKey returns the key by which the first server's configuration holds the token id, and "" for all other tokens.
+func ConfigKey(id string) string {
+	return map[string]string{Config: "cairn.token", ConfigAgent: "cairn.agent_token"}[id]
+}
 
 var validID = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,30}[a-z0-9])?$`)
 

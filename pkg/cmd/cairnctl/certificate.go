@@ -106,7 +106,7 @@ func certificateRotateCommand(n node) *cobra.Command {
 		return r, err
 	}, func(w io.Writer, _ controlapi.Rotation) error {
 		text := "All CAs are replaced. Make new kubeconfigs with 'cairnctl kubeconfig'. Machines that are to join need new\n" +
-			"tokens: 'cairnctl token show agent'."
+			"tokens: 'cairnctl token create'."
 		if noWait {
 			text = "The replacement has begun: see 'cairnctl cluster status'."
 		}

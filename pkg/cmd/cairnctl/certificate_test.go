@@ -89,7 +89,7 @@ func TestCertificateRotate(t *testing.T) {
 		want   []string
 	}{
 		{"shown to its end", "--yes", []any{sign, done}, exitOK, 1, []string{
-			"will be replaced", "1/3 trust", "waits: server shop-2 is not there", "2/3 sign", "all machines are ready", "All CAs are replaced", "cairnctl token show agent"}},
+			"will be replaced", "1/3 trust", "waits: server shop-2 is not there", "2/3 sign", "all machines are ready", "All CAs are replaced", "cairnctl token create"}},
 		{"server without power", "--yes --output json", []any{"the store has no quorum", done}, exitOK, 1, []string{"no answer: the store has no quorum", `"ca": "new"`}},
 		{"not waited for", "--yes --no-wait", nil, exitOK, 1, []string{"has begun: see 'cairnctl cluster status'"}},
 		{"given up", "--yes", []any{controlapi.Rotation{CA: "old"}}, exitFailed, 1, []string{"ended before it was done"}},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/stage"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/store/offline"
 )
 
@@ -109,8 +110,34 @@ func describeRestore(w io.Writer, h backup.Header, c stage.Choice) {
 		say(true, "gives the claim %s the files that it had then", v)
 	}
 	say(c.StaticPods, "replaces this machine's static pods by %s", strings.Join(h.StaticPods, ", "))
+	say(c.Cluster && !c.IsNew, "keeps out the kubeconfigs, tokens and nodes that this server knows as revoked or removed")
+	say(c.Cluster && c.Join == "" && h.StoreBytes > 0, "ends the kubeconfigs that were made later")
+	say(c.Access != nil, "ends the join tokens of `cairnctl token create`")
 	say(true, "reboots this machine")
 	printOmissions(w, h.LeftOut, h.Recipients)
+	if c.Access != nil {
+		printAccess(w, *c.Access)
+	}
+}
+
+// printAccess lists who counts again after a restore on a blank machine.
+func printAccess(w io.Writer, a stage.Access) {
+	if len(a.Kubeconfigs)+len(a.Nodes)+len(a.ConfigTokens) == 0 {
+		return
+	}
+	t := table.New(w)
+	fmt.Fprint(t, "This machine cannot know who was put out after the backup. These count again:\n")
+	for _, k := range a.Kubeconfigs {
+		table.Printf(t, "  kubeconfig %s\tof %s%s, until %s\n", k.ID, k.User, after(" in ", strings.Join(k.Groups, ",")), k.Expires.Format(time.RFC3339))
+	}
+	for _, name := range a.Nodes {
+		table.Printf(t, "  node %s\n", name)
+	}
+	for _, key := range a.ConfigTokens {
+		table.Printf(t, "  %s of the first server, unless its config file has another now\n", key)
+	}
+	fmt.Fprint(t, "After the restore, put them out again with `cairnctl kubeconfig revoke ID` and `kubectl delete node NAME`.\n")
+	_ = t.Flush() // the question fails too
 }
 
 func printRestored(w io.Writer, r stage.Result) error {

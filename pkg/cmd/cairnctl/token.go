@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -19,8 +20,10 @@ const tokenLong = `Manage the tokens by which machines join the cluster. Run thi
 A new machine needs a token in its cloud-config: cairn.token, beside cairn.server_url. The token has the form
 K10<SHA-256 of the cluster's CA>::<ID>:<secret>. By the hash the machine recognizes the cluster.
 
-A token of the role server admits servers, agents and witnesses. One of the role agent admits only agents. Each cluster
-begins with one of those, named agent. After you revoke a token nobody can join by it. Machines that have joined stay.`
+A token of the role server admits servers, agents and witnesses. One of the role agent admits only agents. A new token
+admits one machine, for a day. After you revoke a token nobody can join by it. Machines that have joined stay.
+
+A machine whose Node you have deleted needs a token that you create afterwards. So does another machine with its name.`
 
 func tokenCommand(n node) *cobra.Command {
 	return group("token", "Manage the tokens by which machines join", tokenLong,
@@ -64,15 +67,17 @@ func printToken(w io.Writer, k controlapi.Token) error {
 
 func tokenCreateCommand(n node) *cobra.Command {
 	var r controlapi.TokenRequest
+	var reusable bool
 	cmd := &cobra.Command{
 		Use: "create", Short: "Create a token and print it",
-		Example: "  cairnctl token create\n  cairnctl token create --role server --ttl 1h --once --node shop-2",
+		Example: "  cairnctl token create\n  cairnctl token create --role server --ttl 1h --node shop-2\n  cairnctl token create --reusable",
 		Args:    usage(cobra.NoArgs),
 	}
 	cmd.Flags().StringVar(&r.Role, "role", "agent", "whom it admits: agent, or server (servers, agents and witnesses)")
 	cmd.Flags().StringVar(&r.Node, "node", "", "admit only the machine of this `name`, and only in that role, which may then be witness")
 	cmd.Flags().DurationVar(&r.TTL, "ttl", 24*time.Hour, "how long it is valid; 0: forever")
-	cmd.Flags().BoolVar(&r.Once, "once", false, "admit one machine only")
+	cmd.Flags().BoolVar(&r.Once, "once", true, "admit one machine only")
+	cmd.Flags().BoolVar(&reusable, "reusable", false, "admit any number of machines")
 	cmd.Flags().StringVar(&r.Description, "description", "", "what it is for")
 	choices(cmd, "role", "agent", "server")
 	return show(cmd, func(ctx context.Context, _ []string) (k controlapi.Token, err error) {
@@ -82,16 +87,24 @@ func tokenCreateCommand(n node) *cobra.Command {
 		if r.TTL < 0 {
 			return k, usageError{fmt.Errorf("--ttl is a duration such as 24h, or 0, not %s", r.TTL)}
 		}
-		return askControl(ctx, n, func(c *controlapi.Client, ctx context.Context) (controlapi.Token, error) {
+		if reusable && r.Once && cmd.Flags().Changed("once") {
+			return k, usageError{errors.New("--once and --reusable contradict each other")}
+		}
+		r.Once = r.Once && !reusable
+		k, err = askControl(ctx, n, func(c *controlapi.Client, ctx context.Context) (controlapi.Token, error) {
 			return c.CreateToken(ctx, r)
 		})
+		if err == nil && r.Once && !cmd.Flags().Changed("once") {
+			fmt.Fprintln(cmd.ErrOrStderr(), "This token admits one machine; --reusable makes one for any number.")
+		}
+		return k, err
 	}, printToken)
 }
 
 func tokenShowCommand(n node) *cobra.Command {
 	return show(&cobra.Command{
 		Use: "show ID", Short: "Print a token with its secret",
-		Example:           "  cairnctl token show agent",
+		Example:           "  cairnctl token show x4k2p9",
 		Args:              usage(cobra.ExactArgs(1)),
 		ValidArgsFunction: completeArgument(n.tokenIDs),
 	}, func(ctx context.Context, args []string) (controlapi.Token, error) {

@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
+	"github.com/cairn-os/cairn/pkg/linux/table"
 )
 
 // longestAccess bounds the life of an operator's certificate.
@@ -80,7 +81,8 @@ func (op *operator) kubeconfig(ctx context.Context, r controlapi.KubeconfigReque
 	}
 	o := op.options
 	certificate, err := pki.Sign(o.tls(), pki.ClientCA, key.Public(), pki.Request{
-		User: r.User, Groups: r.Groups, Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}, Life: r.TTL, Floor: o.ClockFloor,
+		User: r.User, Groups: r.Groups, Units: []string{access.Unit}, Usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Life: r.TTL, Floor: o.ClockFloor,
 	})
 	if err != nil {
 		return nil, err
@@ -110,16 +112,16 @@ func (op *operator) kubeconfig(ctx context.Context, r controlapi.KubeconfigReque
 func (op *operator) checkAccess(r controlapi.KubeconfigRequest) (server string, err error) {
 	bad := func(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
 	switch {
-	case r.User == "" || len(r.User) > 64:
-		return "", bad("a user name has 1 to 64 characters")
+	case r.User == "" || len(r.User) > 64 || !table.Plain(r.User):
+		return "", bad("a user name has 1 to 64 characters, and no control characters")
 	case reservedName(r.User):
 		return "", bad("user %q: such names belong to the cluster's own parts", r.User)
 	case r.TTL < time.Minute || r.TTL > longestAccess:
 		return "", bad("a certificate can live from 1m to %s, not %s", longestAccess, r.TTL)
 	}
 	for _, g := range r.Groups {
-		if g == "" || len(g) > 64 {
-			return "", bad("a group's name has 1 to 64 characters")
+		if g == "" || len(g) > 64 || !table.Plain(g) {
+			return "", bad("a group's name has 1 to 64 characters, and no control characters")
 		}
 		if reservedName(g) && g != mastersGroup {
 			return "", bad("group %q: such groups belong to the cluster's own parts; %s may do everything", g, adminsGroup)

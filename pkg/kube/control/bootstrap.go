@@ -72,8 +72,9 @@ type bootstrap struct {
 }
 
 func (p *plane) newBootstrap() *bootstrap {
+	all := append([]step{{"this server's revocations", p.revocations.reapply}}, steps(p.client, p.options, p.log)...)
 	return &bootstrap{
-		convert: p.migration.Convert, steps: steps(p.client, p.options, p.log), admit: p.admitMachines,
+		convert: p.migration.Convert, steps: all, admit: p.admitMachines,
 		trial: p.options.Trial, board: p.options.Problems, log: p.log, converted: make(chan struct{}), tried: make(chan struct{}),
 	}
 }

@@ -80,8 +80,9 @@ func TestFailureNamesTheCauseAndQuotesNothing(t *testing.T) {
 // testBootstrap returns the bootstrap of a server that joined, and what says whether it admits machines.
 func testBootstrap(client kubernetes.Interface) (*bootstrap, *atomic.Bool) {
 	o, log, admits := DefaultOptions("shop-1"), slog.New(slog.DiscardHandler), new(atomic.Bool)
+	o.DataDir = "testdata/none"
 	o.Identity, o.Problems = strings.Repeat("a", 64), &problem.Board{}
-	b := (&plane{client: client, options: o, log: log}).newBootstrap()
+	b := (&plane{client: client, options: o, log: log, revocations: newRevocations(o, client, nil, log)}).newBootstrap()
 	b.convert, b.admit = func(context.Context) error { return nil }, func() { admits.Store(true) }
 	return b, admits
 }

@@ -20,6 +20,7 @@
 //	leadership, clocks                 which server's controllers work
 //	certificates, expiry, rotation     keys, certificates, and new CAs; accounts has those of service accounts
 //	front, frontnode, nodebook         who may use the apiserver's port; sessions ends the requests of those who may no more
+//	revocations                        who stays out when the store goes back
 //	etcd, dataversion, joining         where the data are, and which Kubernetes may use them
 //	operator, cluster, access, tokens  what the operator asks
 package control
@@ -43,6 +44,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/revocation"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
@@ -81,11 +83,13 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) (
 		return err
 	}
 	log.Info("apiserver is ready", "after", time.Since(begin).Round(time.Millisecond))
-	p.server = append(p.server, start(ctx, component{"node records", p.nodes.run}, p.ends))
-	p.server = append(p.server, start(ctx, component{"revocations", p.front.revoked.Run}, p.ends))
 	p.server = append(p.server, start(ctx, component{"bootstrap", p.bootstrap.run}, p.ends))
 	if err := p.await(ctx, func(ctx context.Context) error { return awaitClosed(ctx, p.bootstrap.tried) }); err != nil || ctx.Err() != nil {
 		return err
+	}
+	// Only now do the records have this server's revocations. Until they are loaded, the front lets no kubeconfig and no other node in.
+	for _, c := range []component{{"node records", p.nodes.run}, {"revocations", p.revocations.run}, {"kubeconfig records", p.front.kubeconfigs.Run}} {
+		p.server = append(p.server, start(ctx, c, p.ends))
 	}
 	// From here on, this server may lead.
 	defer func() {
@@ -128,6 +132,7 @@ type plane struct {
 	tunnels        *tunnel.Server // nil: there are none
 	relay          *relay.Relay
 	nodes          *nodeBook
+	revocations    *revocations
 	machines       *machines.Registry
 	migration      objects.Cluster
 
@@ -198,6 +203,7 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	if o.Founding != nil {
 		p.migration.ConfigTokens = []string{o.Founding.Token, o.Founding.AgentToken}
 	}
+	p.revocations = newRevocations(o, p.client, p.machines.Withdraw, log)
 	p.bootstrap = p.newBootstrap()
 	work := &controllers{
 		components: p.components, own: o.Controllers, rotation: p.rotationLeader, converted: p.bootstrap.converted, isNew: p.isNew.Load,
@@ -215,12 +221,18 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	p.leadership.wrongClock = p.clocks.wrong
 	p.nodes = newNodeBook(p.client, slices.Concat(o.Settings.PodCIDRs, o.Settings.ServiceCIDRs))
 	p.front.nodes, p.nodes.gone = p.nodes, p.nodeGone
-	if p.front.revoked, err = access.NewRevocations(p.client, func(id string) { p.front.sessions.endCaller(caller{kubeconfig: id}) }); err != nil {
+	if p.front.kubeconfigs, err = access.NewChecker(p.client, p.revocations.list, p.kubeconfigRevoked); err != nil {
 		return nil, err
 	}
 	p.relay = &relay.Relay{Links: tunnel.NewLinks(log), Nodes: p.nodes.names}
 	p.front.links = p.relay.Links.Handler(p.front.identify)
 	return p, p.makeTunnels()
+}
+
+// kubeconfigRevoked saves the revocation of a kubeconfig, and ends what that has open.
+func (p *plane) kubeconfigRevoked(r revocation.Revocation) {
+	p.revocations.add(r)
+	p.front.sessions.endCaller(caller{kubeconfig: r.ID})
 }
 
 // nodeGone ends what a machine has open that is no longer the node of that name.

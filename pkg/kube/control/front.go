@@ -2,7 +2,7 @@ package control
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"log/slog"
 	"net/http"
 	"net/netip"
@@ -29,19 +29,19 @@ const holdLimit, holdPause = 30 * time.Second, 25 * time.Millisecond
 // front handles Cairn's own paths on the apiserver's port, before Kubernetes authenticates the request. It passes all other requests on
 // to Kubernetes.
 type front struct {
-	node      string // the machine's own
-	addresses []netip.Addr
-	pods      []netip.Prefix
-	clientCA  string              // file; read again for each tunnel, as the CA may change
-	nodes     *nodeBook           // nil: other nodes are unknown
-	revoked   *access.Revocations // nil: no kubeconfig is
-	sessions  sessions
-	tunnel    http.Handler // nil: there are no tunnels
-	links     http.Handler
-	log       *slog.Logger
-	now       func() time.Time
-	joining   atomic.Pointer[http.Handler] // nil until the cluster is ready to take machines in
-	starting  atomic.Bool                  // the API server listens, and has not been ready yet
+	node        string // the machine's own
+	addresses   []netip.Addr
+	pods        []netip.Prefix
+	clientCA    string          // file; read again for each tunnel, as the CA may change
+	nodes       *nodeBook       // nil: other nodes are unknown
+	kubeconfigs *access.Checker // nil: all count
+	sessions    sessions
+	tunnel      http.Handler // nil: there are no tunnels
+	links       http.Handler
+	log         *slog.Logger
+	now         func() time.Time
+	joining     atomic.Pointer[http.Handler] // nil until the cluster is ready to take machines in
+	starting    atomic.Bool                  // the API server listens, and has not been ready yet
 }
 
 func newFront(o Options, log *slog.Logger) *front {
@@ -69,8 +69,8 @@ func (f *front) wrap(next http.Handler) http.Handler {
 	})
 }
 
-// serveAPI passes a request on to Kubernetes, unless it has the certificate of a node that was removed or of a revoked kubeconfig.
-// Kubernetes would accept those until they expire.
+// serveAPI passes a request on to Kubernetes, unless it has the certificate of a node that was removed or of a kubeconfig that is
+// revoked or unknown. Kubernetes would accept those until they expire.
 func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	who, ok := f.callerOf(r)
 	f.hold(r, who, ok)
@@ -89,7 +89,7 @@ func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handl
 		f.sessions.serve(who, w, r, func(w http.ResponseWriter, r *http.Request) { // first, so that no removal comes in between
 			if err := f.refused(r, who); err != nil {
 				f.log.Debug("request refused", "source", r.RemoteAddr, "error", err)
-				respondStatus(w, apierrors.NewUnauthorized(err.Error()))
+				respondStatus(w, err)
 				return
 			}
 			next.ServeHTTP(w, r)
@@ -146,7 +146,7 @@ func (f *front) callerOf(r *http.Request) (caller, bool) {
 	if node, ok := nodeIn(c); ok {
 		return caller{node: node}, f.nodes != nil && node != f.node
 	}
-	return caller{kubeconfig: access.ID(c)}, f.revoked != nil && !reservedName(c.Subject.CommonName)
+	return caller{kubeconfig: access.ID(c)}, f.kubeconfigs != nil && !reservedName(c.Subject.CommonName)
 }
 
 // knows reports whether the records are loaded that say if who was put out.
@@ -154,16 +154,23 @@ func (f *front) knows(who caller) bool {
 	if who.node != "" {
 		return f.nodes.ready()
 	}
-	return f.revoked.Ready()
+	return f.kubeconfigs.Ready()
 }
 
 // refused returns why a request of who must not reach Kubernetes, or nil.
-func (f *front) refused(r *http.Request, who caller) error {
-	switch {
-	case who.node != "":
-		return f.refusedNode(r, who.node)
-	case f.revoked.Revoked(who.kubeconfig):
-		return fmt.Errorf("the kubeconfig %s was revoked", who.kubeconfig)
+func (f *front) refused(r *http.Request, who caller) *apierrors.StatusError {
+	if who.node != "" {
+		if err := f.refusedNode(r, who.node); err != nil {
+			return apierrors.NewUnauthorized(err.Error())
+		}
+		return nil
+	}
+	trusted := func() bool { _, err := f.verify(r.TLS); return err == nil }
+	switch err := f.kubeconfigs.Check(r.Context(), r.TLS.PeerCertificates[0], trusted); {
+	case errors.As(err, new(access.Refusal)):
+		return apierrors.NewUnauthorized(err.Error())
+	case err != nil:
+		return apierrors.NewServiceUnavailable(err.Error())
 	}
 	return nil
 }

@@ -46,8 +46,8 @@ func nodePolicy() *admissionv1.ValidatingAdmissionPolicy {
 	return p
 }
 
-// recordPolicy keeps an administrator who tidies up from deleting the record of a kubeconfig. A revoked one would work again, and a valid
-// one could not be revoked.
+// recordPolicy keeps an administrator who tidies up from deleting the record of a kubeconfig. A valid one would stop working, and an
+// adopted one would be valid again.
 func recordPolicy() *admissionv1.ValidatingAdmissionPolicy {
 	p := newPolicy(recordPolicyName, "secrets", []admissionv1.Validation{{
 		Expression: fmt.Sprintf("oldObject.type != '%s' || request.userInfo.username.startsWith('%s')", access.RecordType, operatorPrefix),

@@ -30,6 +30,8 @@ func TestAccessRefused(t *testing.T) {
 		{"a year", func(r *controlapi.KubeconfigRequest) { r.TTL = longestAccess }, true},
 		{"own server", func(r *controlapi.KubeconfigRequest) { r.Server = "https://shop.example:443" }, true},
 		{"no user", func(r *controlapi.KubeconfigRequest) { r.User = "" }, false},
+		{"ESC in the user", func(r *controlapi.KubeconfigRequest) { r.User = "\x1b[2Jann" }, false},
+		{"two lines in a group", func(r *controlapi.KubeconfigRequest) { r.Groups = []string{"a\nb"} }, false},
 		{"a node", func(r *controlapi.KubeconfigRequest) { r.User = "system:node:shop-1" }, false},
 		{"a joining node", func(r *controlapi.KubeconfigRequest) { r.User = "cairn:join:shop-1" }, false},
 		{"nodes", func(r *controlapi.KubeconfigRequest) { r.Groups = []string{pki.NodeGroup} }, false},

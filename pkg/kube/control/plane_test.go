@@ -35,10 +35,13 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
+	"k8s.io/client-go/util/cert"
+	"k8s.io/client-go/util/keyutil"
 
 	"github.com/cairn-os/cairn/hack/freeport"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/revocation"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
@@ -411,6 +414,38 @@ func testOperator(t *testing.T, o Options) {
 	if _, err := ann.CoreV1().Nodes().List(t.Context(), metav1.ListOptions{}); err == nil {
 		t.Error("ann may list nodes; want nothing that nobody granted")
 	}
+	testUnrecorded(t, o, client, config)
+}
+
+// testUnrecorded uses certificates of which the cluster has no record, in the place of that in config.
+func testUnrecorded(t *testing.T, o Options, operator *controlapi.Client, config *rest.Config) {
+	asks := func(r pki.Request) func() error {
+		c, key := certificate(t, o, pki.ClientCA, r)
+		config := rest.CopyConfig(config)
+		config.CertData, _ = cert.EncodeCertificates(c) // it writes to memory
+		config.KeyData, _ = keyutil.MarshalPrivateKeyToPEM(key)
+		client := kubernetes.NewForConfigOrDie(config)
+		return func() error {
+			_, err := client.CoreV1().Nodes().List(t.Context(), metav1.ListOptions{})
+			return err
+		}
+	}
+	dora := pki.ClientRequest("dora", adminsGroup)
+	dora.Units = []string{access.Unit}
+	if err := asks(dora)(); !apierrors.IsUnauthorized(err) {
+		t.Errorf("a kubeconfig from after the backup: %v; want it refused", err)
+	}
+	ci := asks(pki.ClientRequest("ci", adminsGroup))
+	if err := ci(); err != nil {
+		t.Errorf("a certificate as the CSR API makes it: %v", err)
+	}
+	if _, err := operator.RevokeKubeconfigs(t.Context(), controlapi.RevokeRequest{User: "ci"}); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, 10*time.Second, "the revocation on the disk, and its effect", func() bool {
+		list, _ := os.ReadFile(filepath.Join(o.DataDir, revocation.FileName))
+		return strings.Contains(string(list), `"user":"ci"`) && apierrors.IsUnauthorized(ci())
+	})
 }
 
 func testTokens(t *testing.T, client *controlapi.Client) {
@@ -422,7 +457,7 @@ func testTokens(t *testing.T, client *controlapi.Client) {
 	for _, token := range all {
 		ids = append(ids, token.ID+":"+token.Role+token.Text)
 	}
-	if d := cmp.Diff([]string{"agent:agent", "config:server"}, ids); d != "" {
+	if d := cmp.Diff([]string{"config:server"}, ids); d != "" {
 		t.Errorf("tokens of a new cluster: %s", d)
 	}
 	made, err := client.CreateToken(t.Context(), controlapi.TokenRequest{Role: "agent", TTL: time.Hour, Once: true, Description: "till 4"})

@@ -51,7 +51,7 @@ func (op *operator) tellToken(r *http.Request) (any, error) {
 		t.Text, err = join.TokenText(r.Context(), op.client, op.options.tokenKeys(), id)
 		return t, err
 	}
-	return nil, refuse(http.StatusNotFound, "there is no token %q: see \"cairnctl token list\"", id)
+	return nil, refuse(http.StatusNotFound, "there is no token %q: see \"cairnctl token list\", or make one with \"cairnctl token create\"", id)
 }
 
 func (op *operator) revokeToken(r *http.Request) (any, error) {

@@ -51,6 +51,8 @@ type Kubeconfig struct {
 	Revoked    time.Time `json:"revoked,omitzero"`     // zero: it is not
 	CA         string    `json:"ca"`                   // common name of the CA that signed it
 	CAReplaced bool      `json:"caReplaced,omitempty"` // that CA is not trusted any more
+	// Adopted says that it was recorded at its first use: it is from Kubernetes' CSR API, or from an early release.
+	Adopted bool `json:"adopted,omitempty"`
 }
 
 // RevokeRequest asks to revoke the kubeconfig with ID, or all of User.

@@ -1,5 +1,5 @@
 // Package access records the kubeconfigs that servers have issued, and which of them are revoked. Kubernetes accepts a client certificate
-// until it expires, so each server checks a request against a Revocations before Kubernetes sees it.
+// until it expires, so each server checks a request with a Checker before Kubernetes sees it.
 //
 // A record is a Secret in kube-system. It has no key.
 package access
@@ -17,10 +17,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
-	"k8s.io/client-go/tools/cache"
 
+	"github.com/cairn-os/cairn/pkg/cluster/revocation"
 	"github.com/cairn-os/cairn/pkg/kube/controlapi"
 )
 
@@ -30,9 +29,6 @@ const RecordType = corev1.SecretType("cairn-os.io/kubeconfig")
 const (
 	recordPrefix = "cairn-kubeconfig-"
 	recordKey    = "kubeconfig.json"
-
-	// keepExpired is how long a record outlives its certificate. A clock that is ahead must not end a revocation.
-	keepExpired = 90 * 24 * time.Hour
 )
 
 // ErrUnknown says that no kubeconfig fits a request.
@@ -48,7 +44,7 @@ func ID(c *x509.Certificate) string {
 func Record(ctx context.Context, client kubernetes.Interface, c *x509.Certificate, now time.Time) (controlapi.Kubeconfig, error) {
 	k := controlapi.Kubeconfig{
 		ID: ID(c), User: c.Subject.CommonName, Groups: c.Subject.Organization, CA: c.Issuer.CommonName,
-		Issued: now.UTC().Truncate(time.Second), Expires: c.NotAfter,
+		Issued: now.UTC().Truncate(time.Second), Expires: c.NotAfter, Adopted: adopted(c),
 	}
 	all, err := list(ctx, client)
 	if err != nil {
@@ -56,12 +52,12 @@ func Record(ctx context.Context, client kubernetes.Interface, c *x509.Certificat
 	}
 	secrets := client.CoreV1().Secrets(metav1.NamespaceSystem)
 	for _, old := range all {
-		if now.Sub(old.Expires) > keepExpired {
+		harmless := old.Adopted && old.Revoked.IsZero() && now.After(old.Expires) // programs may get a new one every few minutes
+		if harmless || now.Sub(old.Expires) > revocation.KeepExpired {
 			_ = secrets.Delete(ctx, old.secret.Name, metav1.DeleteOptions{}) // else the next call does
 		}
 	}
-	r := record{k, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: recordPrefix + k.ID}, Type: RecordType}}
-	if _, err := secrets.Create(ctx, r.encode(), metav1.CreateOptions{}); err != nil {
+	if _, err := secrets.Create(ctx, newRecord(k).encode(), metav1.CreateOptions{}); err != nil {
 		return k, fmt.Errorf("record the kubeconfig of %s: %w", k.User, err)
 	}
 	return k, nil
@@ -105,10 +101,46 @@ func Revoke(ctx context.Context, client kubernetes.Interface, q controlapi.Revok
 	return nil, fmt.Errorf("there is no kubeconfig %q: %w", q.ID, ErrUnknown)
 }
 
+// Reapply revokes the kubeconfigs in known whose records are missing or valid, because the store has gone back.
+func Reapply(ctx context.Context, client kubernetes.Interface, known []revocation.Revocation) error {
+	all, err := list(ctx, client)
+	if err != nil {
+		return err
+	}
+	secrets := client.CoreV1().Secrets(metav1.NamespaceSystem)
+	var errs []error
+	for _, k := range known {
+		var err error
+		switch i := slices.IndexFunc(all, func(r record) bool { return r.ID == k.ID }); {
+		case k.Kind != revocation.Kubeconfig:
+		case i < 0:
+			r := newRecord(controlapi.Kubeconfig{ID: k.ID, User: k.User, Groups: k.Groups, CA: k.CA, Issued: k.Issued, Expires: k.Expires, Revoked: k.Time})
+			_, err = secrets.Create(ctx, r.encode(), metav1.CreateOptions{})
+		case all[i].Revoked.IsZero():
+			all[i].Revoked = k.Time
+			_, err = secrets.Update(ctx, all[i].encode(), metav1.UpdateOptions{})
+		}
+		if err != nil {
+			errs = append(errs, fmt.Errorf("revoke kubeconfig %s: %w", k.ID, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
 // record is a kubeconfig with the Secret that describes it.
 type record struct {
 	controlapi.Kubeconfig
 	secret *corev1.Secret
+}
+
+func newRecord(k controlapi.Kubeconfig) record {
+	return record{k, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: recordPrefix + k.ID}, Type: RecordType}}
+}
+
+func (r record) revocation() revocation.Revocation {
+	return revocation.Revocation{
+		Kind: revocation.Kubeconfig, ID: r.ID, Time: r.Revoked, Expires: r.Expires, User: r.User, Groups: r.Groups, CA: r.CA, Issued: r.Issued,
+	}
 }
 
 // decode reads a record. One that cannot be read counts as revoked.
@@ -142,36 +174,4 @@ func list(ctx context.Context, client kubernetes.Interface) ([]record, error) {
 	}
 	slices.SortFunc(all, func(a, b record) int { return cmp.Or(a.Issued.Compare(b.Issued), cmp.Compare(a.ID, b.ID)) })
 	return all, nil
-}
-
-// Revocations knows which kubeconfigs are revoked, without asking the cluster each time. Its methods may be called at any time.
-type Revocations struct{ informer cache.SharedIndexInformer }
-
-// NewRevocations returns Revocations that call revoked with the ID of each kubeconfig once Revoked reports it. They know nothing before Run.
-func NewRevocations(client kubernetes.Interface, revoked func(id string)) (*Revocations, error) {
-	factory := informers.NewSharedInformerFactoryWithOptions(client, 0,
-		informers.WithNamespace(metav1.NamespaceSystem), informers.WithTweakListOptions(onlyRecords))
-	informer := factory.Core().V1().Secrets().Informer()
-	seen := func(object any) {
-		if r := decode(object.(*corev1.Secret)); !r.Revoked.IsZero() {
-			revoked(r.ID)
-		}
-	}
-	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{AddFunc: seen, UpdateFunc: func(_, object any) { seen(object) }})
-	return &Revocations{informer}, err
-}
-
-// Run follows the records until ctx ends. It returns nil.
-func (r *Revocations) Run(ctx context.Context) error {
-	r.informer.RunWithContext(ctx)
-	return nil
-}
-
-// Ready reports whether the records have been loaded.
-func (r *Revocations) Ready() bool { return r.informer.HasSynced() }
-
-// Revoked reports whether the kubeconfig with that ID is revoked.
-func (r *Revocations) Revoked(id string) bool {
-	object, found, _ := r.informer.GetStore().GetByKey(metav1.NamespaceSystem + "/" + recordPrefix + id) // it has no errors
-	return found && !decode(object.(*corev1.Secret)).Revoked.IsZero()
 }

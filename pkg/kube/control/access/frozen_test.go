@@ -20,3 +20,10 @@ func TestFrozenRecord(t *testing.T) {
 	}
 	frozen.Same(t, sample, json.RawMessage(got.encode().Data[recordKey]))
 }
+
+func TestFrozenAdoptedRecord(t *testing.T) {
+	got := decode(&corev1.Secret{Data: map[string][]byte{"kubeconfig.json": frozen.Read(t, "data/2.6/kubeconfig-adopted.json")}})
+	if !got.Adopted || !got.Revoked.IsZero() {
+		t.Errorf("decode = %+v; want a valid one that was adopted", got.Kubeconfig)
+	}
+}

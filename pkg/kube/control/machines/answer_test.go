@@ -309,7 +309,8 @@ func TestApprovalEnds(t *testing.T) {
 		"it is a member":      {func(w *cluster) { w.addNode("kiosk", "agent", corev1.ConditionUnknown, "") }, true},
 		"its Node was deleted": {func(w *cluster) {
 			w.addNode("kiosk", "agent", corev1.ConditionUnknown, "")
-			must(w.t, w.Withdraw(w.t.Context(), "kiosk"))
+			_, err := w.Withdraw(w.t.Context(), "kiosk")
+			must(w.t, err)
 			if left := w.tokens(); len(left) > 0 {
 				w.t.Errorf("its token is left: %+v", left)
 			}
@@ -339,8 +340,70 @@ func TestReplacementOutlivesDeadNode(t *testing.T) {
 	w := newCluster(t)
 	w.approve(controlapi.ApproveRequest{Approval: approval{Serial: "PF7", Replaces: "dead"}})
 	w.ask(till)
-	if must(t, w.Withdraw(t.Context(), "dead")); len(w.tokens()) != 1 {
-		t.Error("the machine that is installing has lost its token")
+	spared, err := w.Withdraw(t.Context(), "dead")
+	if must(t, err); len(w.tokens()) != 1 || len(spared) != 1 || spared[0] != w.tokens()[0].ID {
+		t.Errorf("Withdraw spares %v of %+v; want the token of the machine that is installing", spared, w.tokens())
+	}
+}
+
+// TestSecretsOnlyByCode plants a secret in each place from which a machine inherits.
+func TestSecretsOnlyByCode(t *testing.T) {
+	const server = `
+cairn:
+  password: $6$planted1$` + "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa" + `
+  environment: {HTTPS_PROXY: "http://shop:planted2@proxy:3128"}
+  upgrade: {auto: true, source: "https://shop:planted3@releases.example.com/cairn"}
+  registries:
+    mirrors: {docker.io: {endpoint: ["https://mirror.example.com"]}}
+    configs:
+      mirror.example.com:
+        auth: {username: shop, password: planted4}
+        tls: {ca_file: /etc/m/ca.pem, cert_file: /etc/m/cert.pem, key_file: /etc/m/key.pem}
+      b.example.com: {auth: {identity_token: planted5}}
+  cluster: {kubelet_args: [image-credential-provider-config=/etc/m/both.pem]}
+write_files:
+- {path: /etc/m/ca.pem, content: public-ca}
+- {path: /etc/m/key.pem, content: planted6}
+- {path: /etc/m/both.pem, content: "-----BEGIN EC PRIVATE KEY----- planted7"}
+- path: /etc/rancher/k3s/registries.yaml
+  content: '{mirrors: {quay.io: {endpoint: ["https://k3s.example.com"]}}, configs: {k3s.example.com: {auth: {username: a, password: planted8}}}}'
+`
+	code := enroll.Code(till.Key())
+	for name, c := range map[string]struct {
+		request controlapi.ApproveRequest
+		secrets int
+	}{
+		"by code":           {controlapi.ApproveRequest{Code: code}, 8},
+		"by MAC":            {controlapi.ApproveRequest{Approval: approval{MAC: tillMAC}}, 0},
+		"by serial":         {controlapi.ApproveRequest{Approval: approval{Serial: "PF7", Replaces: "dead"}}, 0},
+		"diskless, by code": {controlapi.ApproveRequest{Code: code, Approval: approval{Diskless: true}}, 0},
+	} {
+		w := newCluster(t)
+		must(t, os.WriteFile(w.ConfigFile, []byte(server), 0o600))
+		w.ask(till)
+		m, err := w.Approve(t.Context(), c.request)
+		must(t, err)
+		if (len(m.Withheld) == 6) != (c.secrets == 0) {
+			t.Errorf("%s: the approval says that it withholds %q", name, m.Withheld)
+		}
+		for range 2 { // the second answer repeats the first
+			got := w.ask(till).Document
+			if n := strings.Count(got, "planted"); n != c.secrets {
+				t.Errorf("%s: the machine gets %d secrets; want %d:\n%s", name, n, c.secrets, got)
+			}
+			for _, want := range []string{"https://mirror.example.com", "https://k3s.example.com", "public-ca", "releases.example.com/cairn"} {
+				if !strings.Contains(got, want) {
+					t.Errorf("%s: the machine does not get %s:\n%s", name, want, got)
+				}
+			}
+		}
+	}
+}
+
+func TestSerialIsOneLine(t *testing.T) {
+	_, err := newCluster(t).Approve(t.Context(), controlapi.ApproveRequest{Approval: approval{Serial: "PF7\n\x1b[2J"}})
+	if !errors.As(err, new(Refusal)) || strings.ContainsAny(err.Error(), "\n\x1b") {
+		t.Errorf("Approve = %q; want a refusal without control characters", err)
 	}
 }
 

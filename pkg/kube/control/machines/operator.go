@@ -204,22 +204,26 @@ func (r *Registry) Remove(ctx context.Context, name string) error {
 }
 
 // Withdraw deletes the Machines that have become the node of that name, with their approvals and tokens. It spares a replacement
-// that is still installing.
-func (r *Registry) Withdraw(ctx context.Context, node string) error {
+// that is still installing, and returns the ID of its token.
+func (r *Registry) Withdraw(ctx context.Context, node string) (spared []string, err error) {
 	all, err := r.list(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	tokens, err := join.ListTokens(ctx, r.Client)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	for _, m := range all {
-		if strings.EqualFold(m.Status.Node, node) && describe(m, tokens).State != "installing" {
+		switch {
+		case !strings.EqualFold(m.Status.Node, node):
+		case describe(m, tokens).State == "installing":
+			spared = append(spared, m.Status.Token)
+		default:
 			err = errors.Join(err, r.remove(ctx, m))
 		}
 	}
-	return err
+	return spared, err
 }
 
 func (r *Registry) remove(ctx context.Context, m *machine) error {

@@ -165,6 +165,7 @@ func (w *world) three() {
 var removal = []string{
 	"store: lead another",
 	"store: remove 0000000000000001",
+	"POST /api/v1/namespaces/kube-system/secrets", // the revocation
 	"DELETE /api/v1/namespaces/kube-system/secrets/cairn-node-shop-2",
 	"PATCH /api/v1/nodes/shop-2",
 }
@@ -270,7 +271,7 @@ func (w *world) testNamesake() {
 	if err := end(); err != nil {
 		w.t.Error(err)
 	}
-	if d := cmp.Diff(removal[3:], w.removal()); d != "" {
+	if d := cmp.Diff(removal[4:], w.removal()); d != "" {
 		w.t.Errorf("changes: %s", d)
 	}
 }

@@ -54,23 +54,12 @@ func (c *Controller) role(node string) string {
 	return string(s.Data[roleKey])
 }
 
-// forget withdraws the machine's approval. Then it deletes the identity, unless that has changed since it was read.
+// forget removes a machine from the cluster, unless its identity has changed since it was read.
 func (c *Controller) forget(ctx context.Context, s *corev1.Secret) error {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
-	if c.o.Withdraw != nil {
-		if err := c.o.Withdraw(ctx, nodeOf(s)); err != nil {
-			return fmt.Errorf("withdraw the approval of %s: %w", nodeOf(s), err)
-		}
-	}
-	err := c.o.Client.CoreV1().Secrets(s.Namespace).Delete(ctx, s.Name, metav1.DeleteOptions{
-		Preconditions: &metav1.Preconditions{UID: &s.UID, ResourceVersion: &s.ResourceVersion},
-	})
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("delete secret %s: %w", s.Name, err)
+	if err := join.Remove(ctx, c.o.Client, s, c.o.Withdraw); err != nil {
+		return err
 	}
 	c.o.Log.Info("identity of a node deleted", "node", nodeOf(s), "role", string(s.Data[roleKey]))
 	return nil

@@ -10,7 +10,7 @@
 //
 //  1. If the server's member leads the store, make another one the leader.
 //  2. Remove the member from the store, but wait while the store would lose its quorum by that.
-//  3. Delete the Secret with the machine's identity. Its certificates are not renewed any more.
+//  3. Delete the Secret with the machine's identity. Its certificates are not renewed any more, and it needs a new token.
 //  4. Remove the finalizer. The Node disappears.
 //
 // The controller skips steps that are already done. The server that is removed loses its store in step 2, and cannot do the
@@ -37,6 +37,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 	"k8s.io/client-go/util/workqueue"
 
+	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/kube/node/declared"
 )
 
@@ -70,11 +71,10 @@ var (
 
 // Options of a Controller.
 type Options struct {
-	Client kubernetes.Interface // with an administrator's rights
-	Node   string               // name of the own machine's Node
-	Store  StoreMembers         // nil with an external datastore, which has no members here
-	// Withdraw ends the approval by which a removed machine could come back. It may be called twice for one node, and may be nil.
-	Withdraw func(ctx context.Context, node string) error
+	Client   kubernetes.Interface // with an administrator's rights
+	Node     string               // name of the own machine's Node
+	Store    StoreMembers         // nil with an external datastore, which has no members here
+	Withdraw join.Withdraw        // may be nil
 	Log      *slog.Logger
 	Now      func() time.Time // nil is time.Now
 }
