@@ -152,7 +152,7 @@ func TestRotation(t *testing.T) {
 	old, watched := operatorClient(t, o), watchLong(t, o)
 	control := controlapi.Open(o.AdminSocket)
 	defer control.Close()
-	token, err := control.Token(t.Context(), "agent")
+	token, err := control.CreateToken(t.Context(), controlapi.TokenRequest{Role: "agent"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +197,7 @@ func TestRotation(t *testing.T) {
 	if _, err := operatorClient(t, o).CoreV1().Nodes().List(t.Context(), metav1.ListOptions{}); err != nil {
 		t.Errorf("a new operator: %v", err)
 	}
-	if now, err := control.Token(t.Context(), "agent"); err != nil || !strings.HasPrefix(now.Text, "K10"+r.ID+"::") || strings.HasSuffix(token.Text, now.Text[len(now.Text)-32:]) {
+	if now, err := control.Token(t.Context(), token.ID); err != nil || !strings.HasPrefix(now.Text, "K10"+r.ID+"::") || strings.HasSuffix(token.Text, now.Text[len(now.Text)-32:]) {
 		t.Errorf("the token is %q, %v; want the new CA's", now.Text, err)
 	}
 	if all, err := control.Kubeconfigs(t.Context()); err != nil || !all[0].CAReplaced || all[len(all)-1].CAReplaced {
