@@ -23,6 +23,7 @@ var knownCauses = sync.OnceValue(func() *regexp.Regexp {
 		`no such host|server misbehaving|connection refused|connection reset|network is unreachable|no route to host|i/o timeout`,
 		`certificate signed by unknown authority|certificate has expired|HTTP response to HTTPS client`,
 		`401 Unauthorized|403 Forbidden|404 Not Found|429 Too Many Requests|pull access denied|no match for platform|not found$`,
+		`unable to apply cgroup configuration|error mounting|chdir to cwd|container init was OOM-killed`,
 		`hostPath type check failed|no IP addresses available|(?:will run as root|non-numeric user)`,
 	}, "|"))
 })

@@ -18,7 +18,8 @@ import (
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
-const logsLong = `Print the log of a process, of init or of the kernel. "(secret)" stands in the place of the machine's secrets.
+const logsLong = `Print the log of a process, of init or of the kernel. "(secret)" stands in the place of the machine's secrets,
+and of the commands, output and values that Kubernetes quotes of pods. "kubectl describe pod" has those.
 
 Logs are in memory. An orderly restart keeps the last 64 KiB of each on the disk, and --previous prints those.`
 
@@ -32,16 +33,18 @@ func logsCommand(n node) *cobra.Command {
 		Example:           "  cairnctl logs control\n  cairnctl logs node --follow --lines 20\n  cairnctl logs kernel\n  cairnctl logs init --previous",
 		Args:              usage(cobra.ExactArgs(1)),
 		ValidArgsFunction: completeArgument(n.logNames),
-		RunE: func(cmd *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			out := redact.Log(cmd.OutOrStdout())
+			defer func() { err = errors.Join(err, out.Close()) }()
 			switch name := args[0]; {
 			case previous && opt.Follow:
 				return usageError{errors.New("the logs of the previous boot do not grow: use --previous or --follow, not both")}
 			case previous:
-				return n.previousLog(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr(), name, opt)
+				return n.previousLog(cmd.Context(), out, cmd.ErrOrStderr(), name, opt)
 			case name == logfile.Kernel:
-				return n.kernelLog(cmd.Context(), cmd.OutOrStdout(), opt)
+				return n.kernelLog(cmd.Context(), out, opt)
 			default:
-				return n.logs(cmd.Context(), cmd.OutOrStdout(), name, opt)
+				return n.logs(cmd.Context(), out, name, opt)
 			}
 		},
 	}

@@ -105,12 +105,12 @@ func valuesOnDisk(root string) ([]string, error) {
 }
 
 // Writer returns a writer that passes whole lines on to out, without secrets. Close passes on an unfinished last line.
-func (r *Redactor) Writer(out io.Writer) io.WriteCloser { return &writer{redactor: r, out: out} }
+func (r *Redactor) Writer(out io.Writer) io.WriteCloser { return &writer{mask: r.String, out: out} }
 
 type writer struct {
-	redactor *Redactor
-	out      io.Writer
-	pending  []byte // the start of a line, which may end inside of a secret
+	mask    func(lines string) string
+	out     io.Writer
+	pending []byte // the start of a line, which may end inside of a secret
 }
 
 func (w *writer) Write(p []byte) (int, error) {
@@ -128,7 +128,7 @@ func (w *writer) pass(n int) error {
 	if n == 0 {
 		return nil
 	}
-	text := w.redactor.String(string(w.pending[:n]))
+	text := w.mask(string(w.pending[:n]))
 	w.pending = slices.Delete(w.pending, 0, n)
 	_, err := io.WriteString(w.out, text)
 	return err

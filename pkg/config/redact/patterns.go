@@ -31,9 +31,7 @@ var patterns = sync.OnceValue(func() []pattern {
 		{[]string{"Bearer ", "Basic "}, regexp.MustCompile(`((?:Bearer|Basic) )[\w.~+/=-]{16,}`), nil},
 		{[]string{"eyJ"}, regexp.MustCompile(`()eyJ[\w-]+\.eyJ[\w-]+\.[\w-]+`), nil}, // a JSON Web Token
 		{[]string{"PRIVATE KEY"}, regexp.MustCompile(`(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?:[^"\\\n]|\\[^"\n])+`), nil},
-		// The kubelet quotes the command of a probe or hook that fails, and that may hold a password.
-		{[]string{"cmd=["}, regexp.MustCompile(`(\bcmd=\[)(?:"(?:[^"\\\n]|\\.)*",?)+(\])`), nil},
-		{[]string{"hook (["}, regexp.MustCompile(`(hook \(\[).*?(\]\) for )`), nil},
+		{[]string{"password="}, regexp.MustCompile(`(,password=)[^\s,"\\]+`), nil}, // among the options of a mount
 		{[]string{"AGE-SECRET-KEY"}, regexp.MustCompile(`(AGE-SECRET-KEY-)[\w-]+`), nil},
 	}
 })

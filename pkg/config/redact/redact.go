@@ -1,7 +1,7 @@
 // Package redact removes a machine's secrets from text, such as logs, before somebody reads it who is not root.
 //
-// It masks two things: the secret values of the machine's configurations (values.go), and text that has the form of a
-// credential, whoever it belongs to (patterns.go). It cannot recognize other secrets, or a part of one.
+// A Redactor masks the secret values of the machine's configurations (values.go), and text that has the form of a credential,
+// whoever it belongs to (patterns.go). The secrets of applications are unknown here, so Log cuts each place where a log quotes one.
 package redact
 
 import (

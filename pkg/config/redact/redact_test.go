@@ -91,8 +91,7 @@ func TestPatterns(t *testing.T) {
 		"Authorization: Bearer 0123456789abcdef, Basic auth failed": "Authorization: Bearer (secret), Basic auth failed",
 		"sa eyJhbGci.eyJzdWIi.c2ln end":                             "sa (secret) end",
 		`key="-----BEGIN EC PRIVATE KEY-----\nMHcC\n" next`:         `key="-----BEGIN EC PRIVATE KEY-----(secret)" next`,
-		`"ExecSync failed" cmd=["redis-cli","-a","tu]lip"]`:         `"ExecSync failed" cmd=[(secret)]`,
-		`Exec lifecycle hook ([/x --pw tulip]) for Container "c"`:   `Exec lifecycle hook ([(secret)]) for Container "c"`,
+		`mount -o user=till,password=tulip,vers=3`:                  `mount -o user=till,password=(secret),vers=3`,
 		"AGE-SECRET-KEY-1QQPQ\n":                                    "AGE-SECRET-KEY-(secret)\n",
 	} {
 		if got := r.String(text); got != want {

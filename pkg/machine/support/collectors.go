@@ -14,6 +14,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/cairn-os/cairn/pkg/config/redact"
 )
 
 // Text collects one file, which write writes.
@@ -36,8 +38,8 @@ func copyFile(w io.Writer, from string) error {
 	return err
 }
 
-// Folder collects the regular files in dir. A folder that is missing has none.
-func Folder(name, dir string) Collector {
+// Logs collects the logs in dir, without what they quote of applications. A folder that is missing has none.
+func Logs(name, dir string) Collector {
 	return Collector{name, func(_ context.Context, files *Files) error {
 		entries, err := os.ReadDir(dir)
 		if errors.Is(err, fs.ErrNotExist) {
@@ -46,7 +48,8 @@ func Folder(name, dir string) Collector {
 		errs := []error{err}
 		for _, e := range entries {
 			if e.Type().IsRegular() {
-				errs = append(errs, copyFile(files.Create(path.Join(name, e.Name())), filepath.Join(dir, e.Name())))
+				log := redact.Log(files.Create(path.Join(name, e.Name())))
+				errs = append(errs, copyFile(log, filepath.Join(dir, e.Name())), log.Close())
 			}
 		}
 		return errors.Join(errs...)

@@ -1,6 +1,7 @@
 package support
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -51,12 +52,20 @@ type pod struct {
 	Status struct {
 		Phase                 string            `json:"phase"`
 		Reason                string            `json:"reason,omitempty"`
-		Message               string            `json:"message,omitempty"`
+		Message               message           `json:"message,omitempty"`
 		PodIP                 string            `json:"podIP,omitempty"`
-		Conditions            any               `json:"conditions,omitempty"`
+		Conditions            []condition       `json:"conditions,omitempty"`
 		InitContainerStatuses []containerStatus `json:"initContainerStatuses,omitempty"`
 		ContainerStatuses     []containerStatus `json:"containerStatuses,omitempty"`
 	} `json:"status"`
+}
+
+type condition struct {
+	Type               string  `json:"type"`
+	Status             string  `json:"status"`
+	LastTransitionTime string  `json:"lastTransitionTime,omitempty"`
+	Reason             string  `json:"reason,omitempty"`
+	Message            message `json:"message,omitempty"`
 }
 
 type container struct {
@@ -74,7 +83,10 @@ type containerStatus struct {
 }
 
 type containerState struct {
-	Waiting    any `json:"waiting,omitempty"`
+	Waiting *struct {
+		Reason  string  `json:"reason"`
+		Message message `json:"message,omitempty"`
+	} `json:"waiting,omitempty"`
 	Running    any `json:"running,omitempty"`
 	Terminated *struct {
 		Reason     string `json:"reason"`
@@ -92,6 +104,17 @@ type event struct {
 	Count          int       `json:"count,omitempty"`
 	InvolvedObject reference `json:"involvedObject"`
 	Message        string    `json:"message"`
+	Source         struct {
+		Component string `json:"component,omitempty"`
+	} `json:"source"`
+	ReportingComponent string `json:"reportingComponent,omitempty"`
+}
+
+// MarshalJSON writes the Event with as much of its message as viewers may read.
+func (e event) MarshalJSON() ([]byte, error) {
+	type plain event
+	e.Message = readable(cmp.Or(e.Source.Component, e.ReportingComponent), e.Reason, e.Message)
+	return json.Marshal(plain(e))
 }
 
 // API collects objects from the API server that it gives access to.

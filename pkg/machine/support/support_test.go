@@ -9,6 +9,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/json"
 	"encoding/pem"
 	"errors"
 	"io"
@@ -105,7 +106,7 @@ func TestFilesAndPrograms(t *testing.T) {
 	); err != nil {
 		t.Fatal(err)
 	}
-	got, _ := collect(t, Folder("logs", logs), Folder("none", dir+"/none"), Certificates("certificates", dir), Programs("programs", "false", "echo a b"))
+	got, _ := collect(t, Logs("logs", logs), Logs("none", dir+"/none"), Certificates("certificates", dir), Programs("programs", "false", "echo a b"))
 	want := map[string]string{
 		"logs/node.log": "one\n", "programs": "# false\n# echo a b\na b\n",
 		"certificates": pair + ": CN=till, signed by till, valid from 1970-01-01T00:00:00Z to 1970-01-02T00:00:00Z\n",
@@ -122,7 +123,8 @@ func TestPods(t *testing.T) {
 	pages := map[string]string{
 		"": `{"metadata": {"continue": "more"}, "items": [{"metadata": {"name": "first", "annotations": {"last-applied": "planted"}},
 			"spec": {"containers": [` + container + `], "initContainers": [` + container + `], "ephemeralContainers": [` + container + `]},
-			"status": {"containerStatuses": [{"lastState": {"terminated": {"exitCode": 7, "startedAt": null, "message": "planted"}}}]}}]}`,
+			"status": {"message": "planted", "conditions": [{"type": "Gate", "message": "planted"}], "containerStatuses": [{
+			"state": {"waiting": {"reason": "RunContainerError", "message": "exec: \"x planted\": permission denied"}}, "lastState": {"terminated": {"exitCode": 7, "startedAt": null, "message": "planted"}}}]}}]}`,
 		"more": `{"items": [{"metadata": {"name": "second"}}]}`,
 	}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -138,12 +140,30 @@ func TestPods(t *testing.T) {
 		return kubeclient.Client{HTTP: server.Client(), Server: address}, err
 	})
 	got, _ := collect(t, api.Pods("pods", "till-1"), api.Events("events"))
-	for _, want := range []string{`"first"`, `"second"`, `"shop:1"`, `"exitCode":7`} {
+	for _, want := range []string{`"first"`, `"second"`, `"shop:1"`, `"exitCode":7`, `"RunContainerError","message":"permission denied"`} {
 		if !strings.Contains(got["pods"], want) || strings.Contains(got["pods"], "planted") {
 			t.Errorf("want %s and nothing planted in\n%s", want, got["pods"])
 		}
 	}
 	if want := "events: INCOMPLETE: list events: the API server answers 403 Forbidden\npods: ok\n"; got[SummaryFile] != want {
 		t.Errorf("summary %q; want %q", got[SummaryFile], want)
+	}
+}
+
+func TestEventMessages(t *testing.T) {
+	for _, c := range []struct{ reporter, reason, message, want string }{
+		{"kubelet", "Pulled", `Container image "shop:1" already present`, `Container image "shop:1" already present`},
+		{"cairn-deploy", "AppliedManifest", "Applied 2 objects", "Applied 2 objects"},
+		{"kubelet", "Unhealthy", "Readiness probe failed: login failed for planted", "Readiness probe failed"},
+		{"kubelet", "Unhealthy", `Startup probe failed: Get "http://a/?key=planted": connection refused`, "Startup probe failed: connection refused"},
+		{"kubelet", "Unhealthy", "Liveness probe failed: HTTP probe failed with statuscode: 503", "Liveness probe failed: HTTP probe failed with statuscode: 503"},
+		{"kubelet", "Failed", `Error: exec: "x planted": executable file not found in $PATH`, "executable file not found"},
+		{"some-operator", "Created", "the user shop has the password planted", ""},
+	} {
+		text, err := json.Marshal(event{ReportingComponent: c.reporter, Reason: c.reason, Message: c.message})
+		var got event
+		if err = errors.Join(err, json.Unmarshal(text, &got)); err != nil || got.Message != c.want {
+			t.Errorf("%s's %q becomes %q, %v; want %q", c.reporter, c.message, got.Message, err, c.want)
+		}
 	}
 }
