@@ -65,6 +65,9 @@ const (
 	CairnStore = "/usr/bin/cairn-store"
 )
 
+// HelmArgsOnStdin as its only argument makes the image's helm read the real ones from standard input, as a JSON list.
+const HelmArgsOnStdin = "--cairn-args-on-stdin"
+
 // TCP ports of a cluster. Package firewall has all others that a machine needs.
 const (
 	// APIPort is where a server's API server answers.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -16,6 +17,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // asAdministrator has a client use the node's administrator, unless the environment names another configuration.
@@ -28,6 +30,14 @@ func asAdministrator() {
 // helm is upstream's. It returns the exit code.
 func helm(args []string) int {
 	asAdministrator()
+	if len(args) == 2 && args[1] == layout.HelmArgsOnStdin {
+		var given []string
+		if err := json.NewDecoder(os.Stdin).Decode(&given); err != nil {
+			fmt.Fprintln(os.Stderr, "Error: read the arguments:", err)
+			return 1
+		}
+		args = append(args[:1], given...)
+	}
 	os.Args, helmkube.ManagedFieldsManager = args, "helm"
 	root, err := helmcmd.NewRootCmd(os.Stdout, args[1:], helmcmd.SetupLogging)
 	if err != nil {

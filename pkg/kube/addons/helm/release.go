@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -25,6 +26,7 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 // Helm's collector aims at memoryAim, and Helm fails at memoryLimit. Both are bytes. The index of a large repository takes 300 MB.
@@ -231,8 +233,12 @@ func (r *release) run(ctx context.Context, j *job, stdout io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*timeout(r.chart)+5*time.Minute) // hooks before and after, and the download
 	defer cancel()
 	var said bytes.Buffer
-	cmd := exec.CommandContext(ctx, "helm", j.args...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = dir, stdout, &said
+	args, err := json.Marshal(j.args)
+	if err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "helm", layout.HelmArgsOnStdin) // they hold passwords and values, and ps shows a command line
+	cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = dir, bytes.NewReader(args), stdout, &said
 	cmd.Env = append(os.Environ(), "HOME="+dir, "KUBECONFIG="+kubeconfig.Admin, "HELM_NAMESPACE="+r.namespace(), "HELM_DRIVER="+r.driver(),
 		fmt.Sprint("GOMEMLIMIT=", memoryAim))
 	if err := r.Resolver.start(cmd, r.chart.Namespace); err != nil {
