@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/partition"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
 	"github.com/cairn-os/cairn/pkg/layout"
@@ -97,6 +98,9 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	}
 	relayStreams(log)
 	keepStdinOpen()
+	if line, err := cmdline.Read(cmdline.Path); err != nil || len(line.Config()) > 0 {
+		wrapCRI("CreateContainer", maskCommandLine)
+	}
 	asked := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -22,13 +22,9 @@ const streamTimeout = time.Minute
 // has read all output. That server closes too early, and takes neither a listener nor a handler of ours; see package linger.
 // A process calls relayStreams once, before containerd registers its services.
 func relayStreams(log *slog.Logger) {
-	methods := runtimeapi.RuntimeService_ServiceDesc.Methods
-	for i, method := range methods {
-		if method.MethodName != "Exec" && method.MethodName != "Attach" {
-			continue
-		}
-		methods[i].Handler = func(server any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
-			response, err := method.Handler(server, ctx, decode, interceptor)
+	relayed := func(upstream grpc.MethodHandler) grpc.MethodHandler {
+		return func(server any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+			response, err := upstream(server, ctx, decode, interceptor)
 			if err != nil {
 				return nil, err
 			}
@@ -41,6 +37,8 @@ func relayStreams(log *slog.Logger) {
 			return response, err
 		}
 	}
+	wrapCRI("Exec", relayed)
+	wrapCRI("Attach", relayed)
 }
 
 // startRelay returns a URL that leads to the same stream as address, for one connection.
