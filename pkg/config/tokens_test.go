@@ -78,11 +78,11 @@ func TestWarnings(t *testing.T) {
 		{"joins with a generated one", "cairn: {server_url: 'https://a', token: '" + pin + "::agent:" + token.Derive(nil, nil) + "'}\n", "", nil},
 		{"joins with a chosen one", "cairn: {server_url: 'https://a', token: '" + pin + "::config:1234567890123456'}\n", "", nil},
 		{"short", "k3os: {token: hunter2}\n", "", []string{"seed:1: k3os.token: it admits servers"}},
-		{"line", "#\n", "cairn.token=1234567890123456", []string{"kernel command line: cairn.token: every process"}},
-		{"agents' in the line", "#\n", "cairn.agent_token=1234567890123456", []string{"kernel command line: cairn.agent_token: every process"}},
-		{"line, as an agent", "cairn: {server_url: 'https://a'}\n", "k3os.token=1234567890123456", []string{"kernel command line: k3os.token: every process", "kernel command line: k3os.token: a plain"}},
-		{"line, overridden", "cairn: {token: 1234567890123456}\n", "cairn.token=6543210987654321", []string{"kernel command line: cairn.token: every process"}},
-		{"line, as k3s's argument", "#\n", "k3os.k3s_args=server k3os.k3s_args=--token=hunter2", []string{"kernel command line: k3os.k3s_args[1]: every process", "kernel command line: k3os.k3s_args[1]: it admits"}},
+		{"line", "#\n", "cairn.token=1234567890123456", []string{"kernel command line: cairn.token: whoever can"}},
+		{"agents' in the line", "#\n", "cairn.agent_token=1234567890123456", []string{"kernel command line: cairn.agent_token: whoever can"}},
+		{"line, as an agent", "cairn: {server_url: 'https://a'}\n", "k3os.token=1234567890123456", []string{"kernel command line: k3os.token: whoever can", "kernel command line: k3os.token: a plain"}},
+		{"line, overridden", "cairn: {token: 1234567890123456}\n", "cairn.token=6543210987654321", []string{"kernel command line: cairn.token: whoever can"}},
+		{"line, as k3s's argument", "#\n", "k3os.k3s_args=server k3os.k3s_args=--token=hunter2", []string{"kernel command line: k3os.k3s_args[1]: whoever can", "kernel command line: k3os.k3s_args[1]: it admits"}},
 	} {
 		line := cmdline.Parse(tt.line)
 		all := []Source{CommandLine(line), {Name: "seed", Data: []byte(tt.document)}}
