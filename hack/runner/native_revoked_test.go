@@ -97,7 +97,7 @@ func TestNativePutOut(t *testing.T) {
 	showsHealthy(t, f.machine("desk-till"))
 
 	does(t, m, "kubectl delete node desk-till")
-	showsError(t, m, asks("till"), "was removed")
+	f.staysOut("desk-till")
 	f.kill("desk-till")
 	f.mustStart(fleetSpec{name: "desk-till", address: "10.88.0.192", config: joinsWith(does(t, m, "cairnctl token create"))})
 	shows(t, m, "kubectl get node desk-till --no-headers", " Ready ")
