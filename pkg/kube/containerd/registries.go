@@ -3,7 +3,6 @@ package containerd
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -12,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/pelletier/go-toml/v2"
 
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
@@ -22,10 +23,10 @@ const hubName, hubHost = "docker.io", "registry-1.docker.io"
 
 func (o Options) hostsDir() string { return filepath.Join(filepath.Dir(o.ConfigFile), "registries") }
 
-// quote returns a TOML string; JSON's escapes are valid there, and TOML needs one more, for DEL.
+// quote returns a TOML string. The files are not encoded whole: the order of mirrors counts, and the library sorts a map's keys.
 func quote(s string) []byte {
-	text, _ := json.Marshal(s) // cannot fail for a string
-	return bytes.ReplaceAll(text, []byte{0x7f}, []byte(`\u007f`))
+	line, _ := toml.Marshal(map[string]string{"v": s}) // cannot fail for a string
+	return bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("v = ")), []byte("\n"))
 }
 
 // registryConfig returns the part of containerd's configuration with the credentials. hosts.toml has no place for them.
