@@ -219,14 +219,20 @@ cairn:
 	}
 }
 
-// TestNativeBackupsToDrive sets up backups on a running server, with the manual's commands for a USB drive.
-func TestNativeBackupsToDrive(t *testing.T) {
-	lane.Long(t, 2, lane.Native)
+// newDrive returns a loop device with an empty file system of that size, whose label is BACKUP.
+func newDrive(t *testing.T, size string) string {
 	image := filepath.Join(t.TempDir(), "drive")
-	device, err := child.Output(exec.CommandContext(t.Context(), "sh", "-ec", `truncate -s 32M "$0"; mkfs.ext4 -q -L BACKUP "$0"; losetup --find --show "$0"`, image))
+	device, err := child.Output(exec.CommandContext(t.Context(), "sh", "-ec", `truncate -s "$1" "$0"; mkfs.ext4 -q -L BACKUP "$0"; losetup --find --show "$0"`, image, size))
 	must(t, err)
 	device = strings.TrimSpace(device)
 	t.Cleanup(func() { must(t, exec.Command("losetup", "--detach", device).Run()) })
+	return device
+}
+
+// TestNativeBackupsToDrive sets up backups on a running server, with the manual's commands for a USB drive.
+func TestNativeBackupsToDrive(t *testing.T) {
+	lane.Long(t, 2, lane.Native)
+	device := newDrive(t, "32M")
 	manual, err := os.ReadFile("../../overlay/usr/share/doc/cairn/backup-schedule.md")
 	must(t, err)
 	mount := regexp.MustCompile(`for i in .*LABEL=BACKUP.*`).Find(manual)
