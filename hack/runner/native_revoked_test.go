@@ -33,7 +33,7 @@ var olderToken = regexp.MustCompile(`the token \S+ is older`)
 
 // TestNativePutOut puts people, tokens and an agent out, and then takes the cluster back to a time when they were in.
 func TestNativePutOut(t *testing.T) {
-	lane.Long(t, 4, lane.Native)
+	lane.Long(t, 5, lane.Native)
 	const url = "https://10.88.0.191:6443"
 	f, o := newFleet(t), newOwner(t)
 	m := f.blank(fleetSpec{name: "desk", address: "10.88.0.191"})
@@ -97,7 +97,7 @@ func TestNativePutOut(t *testing.T) {
 	showsHealthy(t, f.machine("desk-till"))
 
 	does(t, m, "kubectl delete node desk-till")
-	f.staysOut("desk-till")
+	showsProblem(t, f.machine("desk-till"), problem.ProcessStarting, "was removed from its cluster.*does not accept the token") // the restore has ended it
 	f.kill("desk-till")
 	f.mustStart(fleetSpec{name: "desk-till", address: "10.88.0.192", config: joinsWith(does(t, m, "cairnctl token create"))})
 	shows(t, m, "kubectl get node desk-till --no-headers", " Ready ")
