@@ -18,6 +18,7 @@ import (
 	"github.com/cairn-os/cairn/hack/nodens"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 )
 
 // NativeOptions describe a machine in namespaces.
@@ -64,6 +65,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 		return nil, err
 	}
 	files := map[string][]byte{"/var/lib/cairn/config.yaml": seed, "/var/lib/cairn/images/hello.tar": hello}
+	files[sources.ContainerLine] = []byte(o.cmdline())
 	maps.Copy(files, o.Files)
 	m := &Native{o: o, console: NewConsole(o.Console), powerOn: time.Now(), done: make(chan struct{})}
 	m.node, err = nodens.Start(ctx, nodens.Config{

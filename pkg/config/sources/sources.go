@@ -30,6 +30,8 @@ const (
 	Trial = layout.RunDir + "/config-on-trial.yaml"
 	// Effective is the merged config file, which init writes for the other processes.
 	Effective = layout.RunDir + "/config.yaml"
+	// ContainerLine has the command line of a machine in a container, whose /proc/cmdline is the host's. Who starts it writes the file.
+	ContainerLine = layout.RunDir + "/cmdline"
 	// substitutes has the texts of Substitute, named by the SHA-256 of the text that each stands for. It is in memory.
 	substitutes = layout.RunDir + "/config-converted"
 	// SeedCopy takes the place of System on an encrypted machine. Its first boot has moved the seed there.
@@ -66,7 +68,10 @@ var besideSeed = []string{"readme.txt", "backup.age", "backup.key"}
 
 // Next is Find with the command line of the kernel that runs: it returns what the machine's next boot reads.
 func Next(root string) ([]config.Source, []string, error) {
-	line, _ := cmdline.Read(filepath.Join(root, cmdline.Path)) // empty if it cannot be read
+	line, err := cmdline.Read(filepath.Join(root, ContainerLine))
+	if err != nil {
+		line, _ = cmdline.Read(filepath.Join(root, cmdline.Path)) // empty if it cannot be read
+	}
 	return Find(root, line)
 }
 

@@ -74,3 +74,11 @@ func TestEncryptedMachineReadsNothingOutside(t *testing.T) {
 		t.Errorf("warnings = %q; want one for each file outside", warnings)
 	}
 }
+
+func TestNextInAContainer(t *testing.T) {
+	root := t.TempDir()
+	boot(t, root, map[string]string{cmdline.Path: "hostname=host", ContainerLine: "hostname=till"})
+	if all, _, err := Next(root); err != nil || config.Salvage(all).Hostname != "till" {
+		t.Errorf("Next = %v, %v; want the container's command line", all, err)
+	}
+}
