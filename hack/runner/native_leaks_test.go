@@ -78,7 +78,7 @@ func TestNativeLeaks(t *testing.T) {
 	for _, quoted := range []string{"requirepass", "probe-planted", "hook-planted", "stop-planted", "path-planted", "static-planted"} {
 		shows(t, m, "cat /run/cairn/log/node.log*", quoted)
 	}
-	shows(t, m, "kubectl get events", `as variable-planted`)
+	shows(t, m, "kubectl get events -o json", `as variable-planted`)
 	select {
 	case <-asked:
 	case <-within(t, patience(m)).Done():
