@@ -16,7 +16,7 @@ import (
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
-	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
@@ -25,8 +25,6 @@ const (
 	cniFile = "10-cairn.conflist"
 	// Bridge connects the node's own pods.
 	Bridge = "cni0"
-	// addressDir holds the addresses in use. It is on a tmpfs: after a reboot none is.
-	addressDir = layout.RunDir + "/cni"
 	// resultDir is where libcni keeps what it has done for each sandbox.
 	resultDir = "/var/lib/cni/results"
 	// memoryFile is in the state folder.
@@ -151,12 +149,12 @@ func cniConfig(m memory) ([]byte, error) {
 	redirected := []string{"meta l4proto { tcp, udp, sctp } th dport != " + firewall.Set(firewall.ReservedPorts())}
 	return json.MarshalIndent(object{
 		"cniVersion": "1.0.0",
-		"name":       "cairn",
+		"name":       podaddress.Network,
 		"plugins": []object{
 			{
 				"type": "bridge", "bridge": Bridge, "isDefaultGateway": true, "forceAddress": true, "hairpinMode": true,
 				"ipMasq": false, "mtu": m.MTU,
-				"ipam": object{"type": "host-local", "dataDir": addressDir, "ranges": ranges, "routes": routes},
+				"ipam": object{"type": "host-local", "dataDir": podaddress.Dir, "ranges": ranges, "routes": routes},
 			},
 			{
 				"type": "portmap", "backend": "nftables", "capabilities": object{"portMappings": true},
@@ -169,11 +167,11 @@ func cniConfig(m memory) ([]byte, error) {
 // PodOf returns NAMESPACE/NAME of the pod of this node that has an address. It knows that before the pod starts, and so before the
 // cluster does.
 func PodOf(ip string) (key string, found bool) {
-	lease, _ := os.ReadFile(filepath.Join(addressDir, "cairn", ip)) // host-local's: the sandbox and its interface
+	lease, _ := os.ReadFile(filepath.Join(podaddress.Dir, podaddress.Network, ip)) // host-local's: the sandbox and its interface
 	if len(lease) == 0 {
 		return "", false
 	}
-	text, err := os.ReadFile(filepath.Join(resultDir, "cairn-"+strings.Join(strings.Fields(string(lease)), "-")))
+	text, err := os.ReadFile(filepath.Join(resultDir, podaddress.Network+"-"+strings.Join(strings.Fields(string(lease)), "-")))
 	var result struct{ CNIArgs [][2]string }
 	if err != nil || json.Unmarshal(text, &result) != nil {
 		return "", false

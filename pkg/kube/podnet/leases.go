@@ -19,6 +19,7 @@ type leases struct {
 	config *subnet.Config
 	share  prefixes
 	attrs  lease.LeaseAttrs
+	before map[string]string // the annotations of the own Node
 }
 
 var _ subnet.Manager = (*leases)(nil)
@@ -38,10 +39,17 @@ func (l *leases) AcquireLease(_ context.Context, attrs *lease.LeaseAttrs) (*leas
 	}, nil
 }
 
-// GetStoredMacAddresses returns none: a device that exists keeps its address, and a new one gets a new address.
-func (l *leases) GetStoredMacAddresses(context.Context) (v4, v6 string) { return "", "" }
-func (l *leases) GetStoredPublicIP(context.Context) (v4, v6 string)     { return "", "" }
-func (l *leases) Name() string                                          { return "cairn" }
+// GetStoredMacAddresses returns those that the other nodes know. Without a server they could not learn new ones.
+func (l *leases) GetStoredMacAddresses(context.Context) (v4, v6 string) {
+	stored := func(f family) string {
+		mac, _ := vtepMAC(l.before[dataAnnotation(f)]) // a new node has none
+		return mac.String()
+	}
+	return stored(ipv4), stored(ipv6)
+}
+
+func (l *leases) GetStoredPublicIP(context.Context) (v4, v6 string) { return "", "" }
+func (l *leases) Name() string                                      { return "cairn" }
 
 func (l *leases) HandleSubnetFile(string, *subnet.Config, bool, ip.IP4Net, ip.IP6Net, int) error {
 	return errUnused

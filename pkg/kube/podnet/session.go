@@ -58,6 +58,9 @@ func (s *session) setUp(ctx context.Context) error {
 
 func (s *session) setUpDevices(ctx context.Context) error {
 	l := &leases{config: flannelConfig(s.Settings.Flannel, s.networks), share: s.share}
+	if own, known := s.nodes.own(s.Node); known {
+		l.before = own.Annotations
+	}
 	if err := s.end.setUp(ctx, l, s.ext, s.mtu); err != nil {
 		return fmt.Errorf("%s: %w", s.Settings.Flannel, err)
 	}
