@@ -72,6 +72,7 @@ var formats = []format{
 		{"remote", "pkg/cluster/remote", "Group NodesPath Subresource ArgParameter *Header Level NodeList"},
 		{"frames", "pkg/cluster/remote", "Kind"},
 	}},
+	{name: "offline", version: "pkg/kube/offline.recordVersion", parts: []part{{"record", "pkg/kube/offline", "FileName record optOut"}}},
 	{name: "declared", version: "pkg/kube/node/declared.format", note: strictIn010, parts: []part{
 		{"declared", "pkg/kube/node/declared", "Annotation wire"},
 	}},

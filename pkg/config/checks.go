@@ -80,6 +80,7 @@ var checks = map[string]func(string) string{
 	"nodeIP":          nodeIP,
 	"addon":           addon,
 	"profile":         matches(`^cis$`, "must be cis"),
+	"offlineStart":    matches(`^(auto|with-secrets|off)$`, "must be auto, with-secrets or off"),
 	"podSecurity":     matches(`^(privileged|baseline|restricted)$`, "must be privileged, baseline or restricted"),
 	"certificateLife": certificateLife,
 

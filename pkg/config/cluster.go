@@ -78,7 +78,19 @@ type Cluster struct {
 	KubeletArgs []string `yaml:"kubelet_args,omitempty" check:"kubelet"`
 	// KubeProxyArgs are those of kube-proxy. Example: [v=2]
 	KubeProxyArgs []string `yaml:"kube_proxy_args,omitempty" check:"kube-proxy"`
+	// OfflineStart says whether the machine starts its pods while no server answers: auto, with-secrets or off. With auto, the default, an agent without encryption keeps no Secrets, and their pods wait; see `cairnctl help offline`. Example: with-secrets
+	OfflineStart OfflineStart `yaml:"offline_start,omitempty" check:"offlineStart"`
 }
+
+// OfflineStart says whether a machine starts its pods while no server answers. Empty is auto.
+type OfflineStart string
+
+const (
+	// OfflineWithSecrets keeps the Secrets of the pods also on a disk without encryption.
+	OfflineWithSecrets OfflineStart = "with-secrets"
+	// OfflineOff makes all pods wait for a server.
+	OfflineOff OfflineStart = "off"
+)
 
 // ProfileCIS is the one value of Cluster.Profile.
 const ProfileCIS = "cis"

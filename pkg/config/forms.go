@@ -20,7 +20,7 @@ import (
 func normalForm(check, v string) string {
 	switch check {
 	case "hostname", "role", "encoding", "bondMode", "eap", "inner", "dataSource", "openPort", "sha256", "flannel", "addon", "profile",
-		"podSecurity", "channel", "bucketLookup", "namespace":
+		"podSecurity", "offlineStart", "channel", "bucketLookup", "namespace":
 		return strings.ToLower(v)
 	case "recipient":
 		if line, err := sshkey.Normalize(v); err == nil {

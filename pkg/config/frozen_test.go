@@ -15,6 +15,7 @@ func TestFrozenFiles(t *testing.T) {
 		"config/8.0/server.yaml":  func(c *Config) bool { return c.Hostname == "till-07" && c.Cairn.Backup.S3.Bucket == "shops" },
 		"config/8.0/install.yaml": func(c *Config) bool { return c.Cairn.Install.Device == "/dev/sda" },
 		"config/8.0/netboot.yaml": func(c *Config) bool { return len(c.Cairn.Install.Cluster) == 1 },
+		"config/9.0/offline.yaml": func(c *Config) bool { return c.Cairn.Cluster.OfflineStart == OfflineWithSecrets },
 		"config/9.0/backup.yaml":  func(c *Config) bool { return c.Cairn.Backup.RateLimit() == 250_000 },
 	} {
 		c, err := Parse(sample, frozen.Read(t, sample))

@@ -76,6 +76,14 @@ var (
 		"See `cairnctl help upgrade`.")
 	APIUnreachable = define("APIUnreachable", Error, ControlPlane, "No API server answers the node. Its pods keep running.",
 		"See `cairnctl status` on the servers. If they have new addresses, run `cairnctl cluster reconnect ADDRESS`.")
+	RunsOffline = define("RunsOffline", Warning, ControlPlane, "The machine has started without a server, and runs the pods that it last had.",
+		"Start a server. See `cairnctl help offline`.")
+	PodWaitsForServer = define("PodWaitsForServer", Error, ControlPlane, "The machine has started without a server, and this pod needs one.",
+		"Start a server. See `cairnctl help offline`.")
+	PodNeedsServer = define("PodNeedsServer", Notice, Workloads, "A pod would not start if the machine restarted while no server answers.",
+		"See `cairnctl help offline`.")
+	OfflineRecordStale = define("OfflineRecordStale", Warning, Node, "Without a server the machine would start older pods, or none.",
+		"See `cairnctl logs node`.")
 	NodeNotReady = define("NodeNotReady", Error, Node, "The machine's Node is not Ready, so Kubernetes starts no pods on it.",
 		"See `cairnctl logs node`.")
 	HealthCheckFailed = define("HealthCheckFailed", Error, Node, "A check fails that a new release must pass too.",

@@ -193,6 +193,15 @@ func (b *Balancer) Addr() string { return b.listeners[0].Addr().String() }
 // Servers describes the servers, sorted by address.
 func (b *Balancer) Servers() []Server { return b.pool.snapshot() }
 
+// Disconnect ends all connections to the servers.
+func (b *Balancer) Disconnect(why string) {
+	b.pool.mu.Lock()
+	defer b.pool.mu.Unlock()
+	for _, s := range b.pool.servers {
+		b.pool.cut(s, why)
+	}
+}
+
 // Set replaces the list of servers, also in the file. It keeps connections to servers that stay and cuts those to servers
 // that left. The new list is in use even if the file cannot be written.
 func (b *Balancer) Set(servers []string) error {

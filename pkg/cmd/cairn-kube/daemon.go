@@ -31,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control"
 	"github.com/cairn-os/cairn/pkg/kube/errorlog"
 	"github.com/cairn-os/cairn/pkg/kube/node"
+	"github.com/cairn-os/cairn/pkg/kube/offline"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
@@ -101,10 +102,13 @@ func runDaemon(log *slog.Logger, name string, args []string) (err error) {
 		return fmt.Errorf("this machine belongs to no cluster yet; see 'cairnctl logs join': %w", err)
 	}
 	if name == "dns" {
+		if err := offline.RegisterProvider(); err != nil {
+			return err
+		}
 		n := d.nodeOptions(m)
 		o := dns.Options{
 			Addresses: m.Settings.DNSIPs(), Domain: m.Settings.ClusterDomain, Networks: slices.Concat(m.Settings.PodCIDRs, m.Settings.ServiceCIDRs),
-			Kubeconfig: n.Kubeconfig(), ResolvConf: n.NameServerFile(), Dir: "/etc/coredns",
+			Kubeconfig: n.KubeconfigOf(offline.Network), ResolvConf: n.NameServerFile(), Dir: "/etc/coredns",
 		}
 		return dns.Run(ctx, log, o, d.readyWhile(ctx, o.Alive))
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"maps"
+	"os"
 	"slices"
 	"strings"
 
@@ -10,7 +11,9 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/node"
+	"github.com/cairn-os/cairn/pkg/kube/offline"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 )
@@ -40,7 +43,20 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 		o.StoreSocket = storeapi.Socket
 	}
 	o.ClockFloor, o.Problems = d.floor, d.problems
+	_, inClear := os.Stat(sources.Unlocked)
+	o.Record = recordOf(cfg.Cairn.Cluster.OfflineStart, m.Role, inClear == nil)
 	return o
+}
+
+// recordOf decides what the disk keeps for a start without a server. A server's disk has all Secrets anyway.
+func recordOf(start config.OfflineStart, role membership.Role, encrypted bool) offline.Keep {
+	switch {
+	case start == config.OfflineOff:
+		return offline.KeepNothing
+	case start == config.OfflineWithSecrets, role == membership.Server, encrypted:
+		return offline.KeepAll
+	}
+	return offline.KeepNoSecrets
 }
 
 // labels are those of the configuration, and the zone's as the field calls it.

@@ -52,7 +52,7 @@ var live = []struct {
 	{"ssh_authorized_keys", Keys, "cairnd"},
 	{"cairn.dns_nameservers cairn.network.nameservers cairn.network.search", Names, "dns"},
 	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns cairnd"}, // for its links, which would time out first
-	{nodeKeys + " cairn.network.firewall.open", "", "node"},
+	{nodeKeys + " cairn.network.firewall.open cairn.cluster.offline_start", "", "node"},
 	{controlKeys, "", "control"},
 	{"cairn.ntp_servers cairn.upgrade cairn.health cairn.backup", "", "cairnd"},
 	{"cairn.netboot", "", "node cairnd"},

@@ -27,13 +27,14 @@ type Client struct {
 	CAFile   string
 	PairFile string
 	User     string
+	Provider *api.AuthProviderConfig // wraps the transport of a reference; may be nil
 }
 
 // WriteReference writes at path a configuration that refers to c's files. Clients reread these files when they change,
 // so a renewed certificate reaches them without a restart.
 func (c Client) WriteReference(path string) error {
 	return c.write(path, &api.Cluster{Server: c.Server, CertificateAuthority: c.CAFile},
-		&api.AuthInfo{ClientCertificate: c.PairFile, ClientKey: c.PairFile})
+		&api.AuthInfo{ClientCertificate: c.PairFile, ClientKey: c.PairFile, AuthProvider: c.Provider})
 }
 
 // WriteEmbedded writes at path a configuration that holds the content of c's files, so that it can be copied to another

@@ -22,7 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
-// runAddons runs the node's part of the add-ons that the cluster has, until ctx ends or the cluster has others.
+// runAddons runs the node's part of those add-ons that need a server, until ctx ends or the cluster has others.
 func (n *node) runAddons(ctx context.Context) error {
 	on, err := enabled.Await(ctx, n.client)
 	if err != nil {
@@ -40,6 +40,17 @@ func (n *node) runAddons(ctx context.Context) error {
 	} else if err := volumes.Retire(volumes.ListPath); err != nil {
 		n.log.Warn("list of volumes not cleared", "error", err)
 	}
+	return parts.Wait()
+}
+
+// runPolicies enforces NetworkPolicies if the cluster has that add-on, until ctx ends or the cluster has other add-ons.
+func (n *node) runPolicies(ctx context.Context) error {
+	on, err := enabled.Await(ctx, n.network)
+	if err != nil {
+		return err
+	}
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.Go(func() error { return on.Watch(ctx, n.network) })
 	parts.Go(func() error {
 		if on.Has(enabled.NetworkPolicy) {
 			return n.policies.Run(ctx)

@@ -26,8 +26,8 @@ const firewallPause = time.Minute
 // follows both until ctx ends. The rules stay then.
 func (n *node) keepFirewall(ctx context.Context) error {
 	own := fields.OneTermEqualSelector("spec.nodeName", n.Name).String()
-	nodes := informers.NewNodeInformer(n.client, 0, nil)
-	pods := informers.NewFilteredPodInformer(n.client, metav1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) { o.FieldSelector = own })
+	nodes := informers.NewNodeInformer(n.network, 0, nil)
+	pods := informers.NewFilteredPodInformer(n.network, metav1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) { o.FieldSelector = own })
 	changed, err := changes.Start(ctx, nodes, pods)
 	if err != nil {
 		return err

@@ -26,6 +26,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/node/exporter"
+	"github.com/cairn-os/cairn/pkg/kube/offline"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -108,6 +109,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 	case <-ctx.Done():
 		return nil
 	case <-n.admitted:
+	case <-n.offline.Offline():
 	case <-time.After(patience(&server.KubeletConfiguration)):
 	}
 	legacyregistry.RawMustRegister(n.exporter())
@@ -118,9 +120,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("dependencies: %w", err)
 	}
-	if serverReady(n.balancer) {
+	if serverReady(n.balancer) || n.startedOffline() {
 		n.policies.Await(ctx)
-		awaitNames(ctx, n.log, n.client, n.Settings)
+		awaitNames(ctx, n.log, n.network, n.Settings)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)
 }
@@ -142,7 +144,7 @@ func (n *node) kubeletServer(h host) (*options.KubeletServer, error) {
 	if len(n.addresses) == 0 {
 		return nil, errors.New("kubelet: no node address")
 	}
-	s.KubeConfig = n.Kubeconfig()
+	s.KubeConfig = n.KubeconfigOf(offline.Kubelet)
 	s.HostnameOverride = n.Name
 	s.NodeIP = nodeIP(n.addresses)
 	if len(n.ExternalIPs) > 0 {

@@ -34,6 +34,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/addons/storage"
 	"github.com/cairn-os/cairn/pkg/kube/foreignimage"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
+	"github.com/cairn-os/cairn/pkg/kube/offline"
 	"github.com/cairn-os/cairn/pkg/kube/podnet"
 	"github.com/cairn-os/cairn/pkg/kube/servicenet"
 	"github.com/cairn-os/cairn/pkg/layout"
@@ -58,6 +59,8 @@ type Options struct {
 
 	KubeletArgs []string // name=value, over everything else
 	ProxyArgs   []string
+
+	Record offline.Keep // what the disk keeps for a start without a server
 
 	Firewall  config.Firewall
 	Inherited []byte // see declared.Declaration
@@ -95,15 +98,25 @@ func DefaultOptions(name string) Options {
 	}
 }
 
-// Kubeconfig returns the path of the client configuration that all parts of the node share.
+// Kubeconfig returns the path of the configuration for clients that only real servers may answer.
 func (o Options) Kubeconfig() string { return filepath.Join(o.RunDir, pki.KubeletClient+".kubeconfig") }
+
+// KubeconfigOf returns the path of the configuration for clients that the node's record answers while no server does.
+func (o Options) KubeconfigOf(a offline.Audience) string {
+	return filepath.Join(o.RunDir, "offline-"+string(a)+".kubeconfig")
+}
 
 func (o Options) prepare() error {
 	c := kubeconfig.Client{
 		Server: "https://" + layout.OwnBalancer(), CAFile: pki.CertFile(o.TLSDir, pki.ServerCA),
 		PairFile: pki.PairFile(o.TLSDir, pki.KubeletClient), User: pki.KubeletClient,
 	}
-	return c.WriteReference(o.Kubeconfig())
+	errs := []error{c.WriteReference(o.Kubeconfig()), offline.RegisterProvider()}
+	for _, a := range []offline.Audience{offline.Kubelet, offline.Network} {
+		c.Provider = a.Provider(o.RunDir)
+		errs = append(errs, c.WriteReference(o.KubeconfigOf(a)))
+	}
+	return errors.Join(errs...)
 }
 
 // Run runs the node until ctx ends. Pods keep running. It calls ready once pods can start: the kubelet is healthy, and has told the
@@ -123,7 +136,10 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if n.client, err = newClient(n.Kubeconfig()); err != nil {
 		return err
 	}
-	n.policies = &netpol.Enforcer{Node: n.Name, Client: n.client}
+	if n.network, err = newClient(n.KubeconfigOf(offline.Network)); err != nil {
+		return err
+	}
+	n.policies = &netpol.Enforcer{Node: n.Name, Client: n.network}
 	n.storage = storage.NewKeeper(ctx, n.storageOptions()) // while no goroutine uses a client yet
 	if n.balancer, err = n.newBalancer(); err != nil {
 		return err
@@ -131,6 +147,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if err := podnet.Restore(n.podNetwork()); err != nil {
 		log.Warn("pod network of the last start not restored", "error", err)
 	}
+	n.offline = offline.New(n.offlineOptions())
 	go n.awaitServer(ctx)
 	return runParts(ctx, n.parts(ready))
 }
@@ -139,8 +156,10 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 type node struct {
 	Options
 	log       *slog.Logger
-	begin     time.Time // when it started
-	client    kubernetes.Interface
+	begin     time.Time            // when it started
+	client    kubernetes.Interface // only servers answer it
+	network   kubernetes.Interface // the record answers it while no server does
+	offline   *offline.Keeper
 	balancer  *balancer.Balancer
 	admitted  chan struct{} // see awaitServer
 	policies  *netpol.Enforcer
@@ -157,12 +176,14 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"servers":      func(ctx context.Context) error { return followServers(ctx, n.log, n.client, n.setServers) },
 		"tunnel":       n.runTunnel,
 		"kubelet":      n.runKubelet,
-		"kube-proxy":   n.afterServer(n.runProxy),
-		"pod network":  n.afterServer(func(ctx context.Context) error { return podnet.Run(ctx, n.podNetwork()) }),
-		"services":     n.afterServer(n.runServiceNetwork),
+		"kube-proxy":   n.afterAnswer(n.runProxy),
+		"pod network":  n.afterAnswer(func(ctx context.Context) error { return podnet.Run(ctx, n.podNetwork()) }),
+		"services":     n.afterAnswer(n.runServiceNetwork),
 		"declarations": n.afterServer(n.declare),
 		"format":       n.afterServer(n.declareFormat),
 		"addons":       n.afterServer(n.runAddons),
+		"policies":     n.afterAnswer(n.runPolicies),
+		"offline":      n.offline.Run,
 		"address":      n.keepAddress,
 		"tokens":       n.keepTokens,
 		"trash":        n.sweepTrash,
@@ -179,7 +200,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		},
 	}
 	if !n.Firewall.Disabled {
-		parts["firewall"] = n.afterServer(n.keepFirewall)
+		parts["firewall"] = n.afterAnswer(n.keepFirewall)
 	}
 	if n.Role == membership.Agent {
 		parts["certificates"] = n.keepCertificates
@@ -194,17 +215,28 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 // afterServer delays part until an API server answers. Without one the parts have little to do. On the only server of a cluster they
 // would also slow down the start of the API server.
 func (n *node) afterServer(part func(context.Context) error) func(context.Context) error {
+	return n.after(nil, part)
+}
+
+// afterAnswer delays part until an API server answers, or the record in its place.
+func (n *node) afterAnswer(part func(context.Context) error) func(context.Context) error {
+	return n.after(n.offline.Offline(), part)
+}
+
+func (n *node) after(orElse <-chan struct{}, part func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-orElse:
 		case <-n.admitted:
 		}
 		return part(ctx)
 	}
 }
 
-// awaitServer closes admitted once an API server answers. In a new cluster it also waits until nodes have their rights.
+// awaitServer closes admitted once an API server answers. In a new cluster it also waits until nodes have their rights. A node
+// with a record waits until it is accepted, because it does better on its record than with a server that refuses it.
 func (n *node) awaitServer(ctx context.Context) {
 	if retry.Poll(ctx, serverPause, func(ctx context.Context) bool {
 		if !serverReady(n.balancer) {
@@ -213,7 +245,7 @@ func (n *node) awaitServer(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
 		_, err := n.client.CoreV1().Nodes().List(ctx, metav1.ListOptions{Limit: 1})
-		return !apierrors.IsForbidden(err)
+		return err == nil || !apierrors.IsForbidden(err) && !n.offline.HasRecord()
 	}) == nil {
 		close(n.admitted)
 	}
@@ -227,12 +259,12 @@ func serverReady(b *balancer.Balancer) bool {
 }
 
 func (n *node) runServiceNetwork(ctx context.Context) error {
-	return servicenet.Run(ctx, servicenet.Options{Client: n.client, Addresses: n.addresses, Networks: n.Settings.ServiceCIDRs, Log: n.log})
+	return servicenet.Run(ctx, servicenet.Options{Client: n.network, Addresses: n.addresses, Networks: n.Settings.ServiceCIDRs, Log: n.log})
 }
 
 func (n *node) podNetwork() podnet.Options {
 	return podnet.Options{
-		Node: n.Name, Settings: n.Settings, Client: n.client, NodeIPs: n.addresses, StateDir: n.StateDir,
+		Node: n.Name, Settings: n.Settings, Client: n.network, NodeIPs: n.addresses, StateDir: n.StateDir,
 		CNIConfDir: n.CNIConfDir, Log: n.log, Problems: n.Problems,
 	}
 }

@@ -16,6 +16,7 @@ import (
 	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
 	utilnode "k8s.io/kubernetes/pkg/util/node"
 
+	"github.com/cairn-os/cairn/pkg/kube/offline"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -33,8 +34,10 @@ func (n *node) runProxy(ctx context.Context) error {
 	if err := options.Complete(fs); err != nil {
 		return fmt.Errorf("complete options: %w", err)
 	}
-	if err := n.awaitNodeIPs(ctx); err != nil {
-		return err
+	if !n.startedOffline() { // otherwise nobody corrects the addresses
+		if err := n.awaitNodeIPs(ctx); err != nil {
+			return err
+		}
 	}
 	// No options.Validate: v1.36 refuses the empty metrics address that turns the port off, by its own documentation.
 	return options.Run(ctx)
@@ -63,7 +66,7 @@ func (n *node) proxyArguments(h host) []string {
 		pods = append(pods, p.String())
 	}
 	own := []string{
-		"--kubeconfig=" + n.Kubeconfig(),
+		"--kubeconfig=" + n.KubeconfigOf(offline.Network),
 		"--hostname-override=" + n.Name,
 		"--proxy-mode=nftables",
 		"--cluster-cidr=" + strings.Join(pods, ","),

@@ -26,6 +26,7 @@ func (n *node) endPodsAtShutdown(ctx context.Context, c *kubeletconfig.KubeletCo
 	if err != nil {
 		return err
 	}
+	s.BeforeShutdown = n.offline.Freeze
 	go s.Serve(ctx)
 	return nil
 }

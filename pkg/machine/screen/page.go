@@ -92,6 +92,8 @@ func advise(st status.Status) (headline, advice string) {
 		return "THIS COMPUTER HAS NO NETWORK", "Plug in the network cable at both ends. Check that the router is switched on." + orCall
 	case st.Trial != nil:
 		return "THIS COMPUTER IS BEING UPDATED", "Leave it switched on, and wait. It may restart by itself."
+	case st.Problems.Has(problem.RunsOffline):
+		return "THIS COMPUTER WORKS WITHOUT ITS SERVER", "Leave it switched on. Check that the server is switched on." + orCall
 	case st.UptimeS.Duration() < startTime:
 		return "THIS COMPUTER IS STARTING", "Wait five minutes."
 	case routerSilent || len(st.Addresses) == 0:
@@ -144,6 +146,11 @@ func errorNames(st status.Status) string {
 // facts returns what a person on the phone asks for.
 func facts(st status.Status) []fact {
 	all := []fact{{"Name", "", st.Hostname}, {"Address", "", address(st)}, {"Version", "", st.Release.Version}}
+	for _, p := range st.Problems {
+		if p.Code == problem.RunsOffline { // its text has only a number and a time
+			all = append(all, fact{"Pods", "", p.Text})
+		}
+	}
 	return append(all, connection(st.Interfaces), gatewayFact(st.Interfaces), dnsFact(st))
 }
 

@@ -90,6 +90,10 @@ func TestAdvice(t *testing.T) {
 		{"no card", false, func(s *status.Status) { s.Interfaces = status.Interfaces{{Missing: true}} }, `NO NETWORK .* Cable no network card`},
 		{"no address", false, func(s *status.Status) { s.Addresses = nil }, `HAS A PROBLEM Check that the router.* Address none`},
 		{"starting", false, func(s *status.Status) { s.UptimeS = 20 }, `IS STARTING Wait`},
+		{"no server", false, func(s *status.Status) {
+			s.Problems = append(s.Problems, problem.RunsOffline.New("", "runs 6 pods as of Monday"))
+		},
+			`WORKS WITHOUT ITS SERVER Leave it switched on.* Pods runs 6 pods as of Monday`},
 		{"on trial", false, func(s *status.Status) { s.Trial = &status.Trial{} }, `BEING UPDATED Leave it switched on`},
 		{"broken", false, func(*status.Status) {}, `HAS A PROBLEM Leave it switched on. Call support.* For support: PodCrashing Pod shop/till Alt`},
 	} {

@@ -125,7 +125,7 @@ type server struct {
 
 // follow keeps the server up to date with Nodes and coredns-custom.
 func (s *server) follow(ctx context.Context, log *slog.Logger, client kubernetes.Interface) error {
-	nodes, custom := informers.NewNodeInformer(client, 0, nil), changes.ConfigMap(client, "coredns-custom")
+	nodes, custom := informers.NewNodeInformer(client, 0, nil), changes.ConfigMap(client, enabled.CustomDNS)
 	changed, err := changes.Start(ctx, nodes, custom)
 	if err != nil {
 		return err

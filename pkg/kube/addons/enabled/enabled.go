@@ -27,7 +27,13 @@ const (
 	Traefik       = "traefik"
 )
 
-const configMap = "cairn-addons"
+// ConfigMaps of kube-system that nodes may read.
+const (
+	// ConfigMap lists the add-ons.
+	ConfigMap = "cairn-addons"
+	// CustomDNS has the owner's parts of the Corefile.
+	CustomDNS = "coredns-custom"
+)
 
 // ErrChanged says that an add-on was switched on or off. The process ends, and starts again with the new ones.
 var ErrChanged = errors.New("the servers have switched add-ons on or off")
@@ -51,7 +57,7 @@ func Await(ctx context.Context, client kubernetes.Interface) (s Set, err error) 
 func Get(ctx context.Context, client kubernetes.Interface) (Set, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	m, err := client.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(ctx, configMap, metav1.GetOptions{})
+	m, err := client.CoreV1().ConfigMaps(metav1.NamespaceSystem).Get(ctx, ConfigMap, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +66,7 @@ func Get(ctx context.Context, client kubernetes.Interface) (Set, error) {
 
 // Watch returns ErrChanged once the cluster has other add-ons than s.
 func (s Set) Watch(ctx context.Context, client kubernetes.Interface) error {
-	informer := changes.ConfigMap(client, configMap)
+	informer := changes.ConfigMap(client, ConfigMap)
 	changed, err := changes.Start(ctx, informer)
 	for err == nil && changed.Wait(ctx, time.Hour) {
 		if now := changes.List[corev1.ConfigMap](informer); len(now) == 1 && !maps.Equal(s, now[0].Data) {

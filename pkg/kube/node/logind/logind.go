@@ -36,6 +36,9 @@ const (
 
 // Server answers one kubelet, and init.
 type Server struct {
+	// BeforeShutdown is called before the kubelet learns of a shutdown. It may be nil. Set it before Serve.
+	BeforeShutdown func()
+
 	listener *net.UnixListener
 	period   time.Duration
 	log      *slog.Logger
@@ -105,6 +108,9 @@ func (s *Server) serve(conn *net.UnixConn) error {
 func (s *Server) shutdown(conn io.Writer) error {
 	if _, err := fmt.Fprintln(conn, int(s.period.Seconds())); err != nil {
 		return err
+	}
+	if s.BeforeShutdown != nil {
+		s.BeforeShutdown()
 	}
 	s.mu.Lock()
 	kubelet, lock := s.kubelet, s.lock

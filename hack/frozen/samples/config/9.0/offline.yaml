@@ -1,0 +1,3 @@
+cairn:
+  cluster:
+    offline_start: with-secrets
