@@ -134,6 +134,14 @@ func (s offlineShop) testShutdown(t *testing.T) {
 	s.powerOff(t, "till-2")
 	s.kill("office")
 	s.powerOn(t)
+
+	// The cluster has replaced the pods that the shutdown ended.
+	before := does(t, s.till1, "crictl ps -q --name ledger")
+	s.mustStart(s.specs["office"])
+	shows(t, s.till1, "crictl ps -q --name ledger | grep -v "+before, `^\w+$`)
+	shows(t, s.till1, "crictl ps -q --name ledger | wc -l", "^1$")
+	s.sells(t)
+	lacks(t, doesInPod(t, s.office, "ledger-0", "/bin/busybox ls /data"), "twice")
 }
 
 func (s offlineShop) powerOff(t *testing.T, name string) {

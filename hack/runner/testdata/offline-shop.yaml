@@ -23,12 +23,23 @@ spec:
     metadata: {labels: {app: ledger}}
     spec:
       nodeSelector: {kubernetes.io/hostname: till-1}
-      terminationGracePeriodSeconds: 1
+      terminationGracePeriodSeconds: 6
       containers:
       - name: ledger
         image: cairn.local/hello:1
         envFrom: [{configMapRef: {name: prices}}, {configMapRef: {name: absent, optional: true}}]
-        command: [/bin/busybox, sh, -c, 'echo "$BREAD $(/bin/busybox cat /terminal/pin)" > /data/price; exec /bin/busybox httpd -f -p 8080 -h /data']
+        # It ignores SIGTERM, and notes if another ledger writes beside it.
+        command:
+        - /bin/busybox
+        - sh
+        - -c
+        - |
+          echo "$BREAD $(/bin/busybox cat /terminal/pin)" > /data/price
+          /bin/busybox httpd -p 8080 -h /data
+          read -r me < /proc/sys/kernel/random/uuid
+          while echo "$me" > /data/writer && /bin/busybox sleep 1; do
+            [ "$(/bin/busybox cat /data/writer)" = "$me" ] || echo "$me" >> /data/twice
+          done
         volumeMounts: [{name: data, mountPath: /data}, {name: terminal, mountPath: /terminal}]
       volumes: [{name: data, persistentVolumeClaim: {claimName: ledger}}, {name: terminal, secret: {secretName: terminal}}]
 ---

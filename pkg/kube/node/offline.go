@@ -19,7 +19,8 @@ func (n *node) offlineOptions() offline.Options {
 		Files: offline.Files{
 			Node: n.Name, CAFile: pki.CertFile(n.TLSDir, pki.ServerCA), RunDir: n.RunDir, Disk: filepath.Join(n.StateDir, offline.FileName), Keep: n.Record,
 		},
-		Client: n.client, Patience: agentPatience, Admitted: n.admitted, Problems: n.Problems, Log: n.log,
+		Client: n.client, PodsDir: filepath.Join(n.KubeletDir, "pods"), Patience: agentPatience, Admitted: n.admitted,
+		Problems: n.Problems, Log: n.log,
 		ServerReady: func() bool { return serverReady(n.balancer) },
 		Disconnect:  func() { n.balancer.Disconnect("the node's record answers") },
 		Removed:     func() bool { return join.Removed(filepath.Dir(n.StateDir)) },

@@ -37,6 +37,7 @@ const (
 type Options struct {
 	Files
 	Client   kubernetes.Interface // never asks a stand-in
+	PodsDir  string               // where the kubelet has a directory for each pod
 	Patience time.Duration        // for a server at the start
 
 	Admitted    <-chan struct{} // closed when a server has first accepted the node
@@ -144,7 +145,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 
 // startOffline stands in for the servers until one accepts the node, or ctx ends.
 func (k *Keeper) startOffline(ctx context.Context, r record) error {
-	kubelet, err := startStandIn(Kubelet.socket(k.RunDir), forKubelet(r))
+	shown := forKubelet(r)
+	kubelet, err := startStandIn(Kubelet.socket(k.RunDir), shown)
 	if err != nil {
 		return err
 	}
@@ -163,12 +165,14 @@ func (k *Keeper) startOffline(ctx context.Context, r record) error {
 		case <-ctx.Done():
 			return nil
 		case <-k.Admitted:
+			k.endReplaced(ctx, shown, kubelet.show)
 			k.Log.Info("a server answers: the node leaves its record")
 			return nil
 		case <-time.After(serverInterval):
 		}
 		if k.forgetIfRemoved() {
-			kubelet.show(with[any](r, podsOf(r.Node), nil))
+			shown = with[any](r, podsOf(r.Node), nil)
+			kubelet.show(shown)
 			k.Problems.Set("offline")
 		}
 	}
