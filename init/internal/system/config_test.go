@@ -166,7 +166,7 @@ func TestMergeConfigBadTogether(t *testing.T) {
 	if err != nil || c.EffectiveRole() != config.RoleAgent {
 		t.Errorf("with a token on the kernel command line: %+v, %v; want an agent", c, err)
 	}
-	if said := said.String(); !strings.Contains(said, "warning: kernel command line: cairn.token: every process") || strings.Contains(said, "abcdefghijklmnop") {
+	if said := said.String(); !strings.Contains(said, "warning: kernel command line: cairn.token: whoever can") || strings.Contains(said, "abcdefghijklmnop") {
 		t.Errorf("the console said %q; want a warning without the token", said)
 	}
 }

@@ -29,6 +29,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/netspace"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -165,7 +166,7 @@ func newLane(t *testing.T) *lane {
 	l := &lane{t: t, dir: t.TempDir(), lan: &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "lan0"}}}
 	l.api = newAPIServer(t, filepath.Join(l.dir, "api.sock"))
 	t.Cleanup(func() { _ = netlink.LinkDel(l.lan) })
-	must(t, os.RemoveAll(addressDir)) // as after a reboot
+	must(t, os.RemoveAll(podaddress.Dir)) // as after a reboot
 	must(t, errors.Join(netlink.LinkAdd(l.lan), up("lan0", outside4+"/24", outside6+"/64"), up("lo")))
 	return l
 }
