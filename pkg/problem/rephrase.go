@@ -17,7 +17,10 @@ type phrase struct {
 func says(pattern, template string) phrase { return phrase{regexp.MustCompile(pattern), template} }
 
 // typedPatch begins the API server's error for an object that does not fit the schema of its kind.
-const typedPatch = `failed to create typed patch object \([^)]*\): (?:errors:\s+)?\.?` + FieldPath + `.*?: `
+const (
+	typedPatchPath = `failed to create typed patch object \([^)]*\): (?:errors:\s+)?\.?` + FieldPath
+	typedPatch     = typedPatchPath + `.*?: `
+)
 
 // phrases are for the errors and warnings about objects. The first that matches counts.
 var phrases = sync.OnceValue(func() []phrase {
@@ -30,6 +33,8 @@ var phrases = sync.OnceValue(func() []phrase {
 		says(typedPatch+`expected boolean`, "$1 must be true or false"),
 		says(typedPatch+`expected map`, "$1 must be keys and values: check the indentation, and the space after each colon"),
 		says(typedPatch+`expected list`, "$1 must be a list"),
+		// In {name: PIN, value: 12,34}, the rest of the value is the field.
+		says(typedPatchPath+`(env\[name="[\w./-]+"\])\..*: field not declared`, "$1$2 has an unknown field; a value with a comma needs quotes"),
 		says(typedPatch+`field not declared in schema`, "$1 is an unknown field"),
 		says(typedPatch, "$1 does not fit the schema"),
 		says(`(admission webhook "[\w.-]+" denied the request)`, "$1"),

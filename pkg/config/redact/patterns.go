@@ -28,6 +28,7 @@ var patterns = sync.OnceValue(func() []pattern {
 		{keys, regexp.MustCompile(`(` + key + `)[^\s"\\]+`), isConfiguration},
 		{[]string{"K10"}, regexp.MustCompile(`(K10[0-9a-fA-F]{64}::[a-z0-9-]+:)[^\s"\\]+`), nil},
 		{[]string{"@"}, regexp.MustCompile(`(://[^\s/:@"]*:)[^\s/"]+(@)`), nil},
+		{[]string{"@"}, regexp.MustCompile(`(\w:)[^\s/:@"\\]+(@[\w.-]+(?::\d+)?/)`), nil}, // a login in the name of an image
 		{[]string{"Bearer ", "Basic "}, regexp.MustCompile(`((?:Bearer|Basic) )[\w.~+/=-]{16,}`), nil},
 		{[]string{"eyJ"}, regexp.MustCompile(`()eyJ[\w-]+\.eyJ[\w-]+\.[\w-]+`), nil}, // a JSON Web Token
 		{[]string{"PRIVATE KEY"}, regexp.MustCompile(`(-----BEGIN [A-Z ]*PRIVATE KEY-----)(?:[^"\\\n]|\\[^"\n])+`), nil},

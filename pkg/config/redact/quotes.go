@@ -20,7 +20,7 @@ var quoteStart = sync.OnceValue(func() *regexp.Regexp {
 		`\bcmd=`, `\bcommand '`, `command timed out`, `lifecycle hook `, `"Failed to execute PostStartHook"`, `"PreStop hook failed"`,
 		`"Probe (?:failed|errored|succeeded with a warning)"`,
 		// volumes
-		`Mounting arguments: `,
+		`Mounting arguments: `, `\b[sS]ubPath\b`,
 		// objects that are refused
 		`(?:Invalid|Unsupported|Duplicate) value: `, `denied the request`, `denied request`, `rejected by webhook `, `failed to create typed `,
 		// the YAML of static pods

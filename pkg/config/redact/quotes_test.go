@@ -35,6 +35,7 @@ func TestLog(t *testing.T) {
 			`E0108 "Unhandled Error" err="Pod \"a\" is invalid: spec.containers[0].env[0].name: Invalid value: \"A=planted\"" logger="UnhandledError"`,
 			`E0108 "Unhandled Error" err="Pod \"a\" is invalid: spec.containers[0].env[0].name: Invalid value: (secret) logger="UnhandledError"` + "\n",
 		},
+		{"a variable in a path", "err=\"error SubPath `/planted` must not be an absolute path\"\n", "err=\"error SubPath (secret)\n"},
 		{"a log that begins in a quote", "2027-01-08T16:00:00.022Z \tplanted\n >\n", " >\n"},
 		{"a line that was split", "command '" + strings.Repeat("x", splitLength) + "\nplanted\nnext\n", "command ' (secret)\nnext\n"},
 		{"a stack", "goroutine 1 [running]:\nmain.run()\n\tmain.go:12\n", "goroutine 1 [running]:\nmain.run()\n\tmain.go:12\n"},

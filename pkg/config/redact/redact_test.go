@@ -89,6 +89,7 @@ func TestPatterns(t *testing.T) {
 		"join by " + joinToken + "abc now":                          "join by " + joinToken + "(secret) now",
 		"get https://ana:p@ss@example.com/a, https://reg:5000/a@b":  "get https://ana:(secret)@example.com/a, https://reg:5000/a@b",
 		"Authorization: Bearer 0123456789abcdef, Basic auth failed": "Authorization: Bearer (secret), Basic auth failed",
+		"image ana:tulip@reg:5000/a:1@sha256:12":                    "image ana:(secret)@reg:5000/a:1@sha256:12",
 		"sa eyJhbGci.eyJzdWIi.c2ln end":                             "sa (secret) end",
 		`key="-----BEGIN EC PRIVATE KEY-----\nMHcC\n" next`:         `key="-----BEGIN EC PRIVATE KEY-----(secret)" next`,
 		`mount -o user=till,password=tulip,vers=3`:                  `mount -o user=till,password=(secret),vers=3`,

@@ -33,6 +33,7 @@ var mistakes = map[string]string{
 	secret + "stringData: {a: " + planted + ", b: " + planted + "}": "must be text: put it in quotes",
 	secret + "stringData:\n  password:x" + planted:                  "Secret a: stringData must be keys and values",
 	secret + "stringData: {password:x" + planted + "}":              "Secret a: data has an invalid value",
+	pod + "env: [{name: P, value: a,x" + planted + "}]":             `env[name="P"] has an unknown field`,
 	secret + "data: {pin: x" + planted + "!}":                       "Secret a: a value is not base64",
 	secret + "pin:" + planted + ": a":                               "Secret a: pin is an unknown field",
 	secret + "stringData: {pin: *x" + planted + "}":                 "document 1: it is not valid YAML",
