@@ -2,16 +2,20 @@ package storage
 
 import (
 	"fmt"
+	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+	"sigs.k8s.io/yaml"
 
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
 
 // optsOut reports whether a claim asks to stay out of backups. A value that says nothing clear leaves it in.
@@ -54,6 +58,21 @@ var (
 		"/var/run", layout.ContainerdDir, layout.TempDir,
 	}
 )
+
+// staticPods returns the pods in the kubelet's directory. The API lacks one whose mirror Pod Security has refused.
+func staticPods(dir string) (pods []*corev1.Pod) {
+	entries, _ := os.ReadDir(dir) // the kubelet reports what cannot be read
+	for _, e := range entries {
+		text, err := smallfile.Read(filepath.Join(dir, e.Name()), maxStaticPod)
+		if pod := new(corev1.Pod); err == nil && !strings.HasPrefix(e.Name(), ".") && yaml.Unmarshal(text, pod) == nil {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// maxStaticPod is the size in bytes of the largest file that the kubelet reads.
+const maxStaticPod = 10 << 20
 
 // hostPaths returns the paths that the pods mount from their machine and that may hold data, sorted.
 func hostPaths(pods []*corev1.Pod) (paths []string) {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
+	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/linux/rootsocket"
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -123,7 +124,8 @@ func (k *Keeper) save() {
 
 // list returns what the caches say now.
 func (k *Keeper) list() volumes.List {
-	l := volumes.List{Node: k.Node, OtherClaims: k.otherClaims(), HostPaths: hostPaths(changes.List[corev1.Pod](k.pods))}
+	pods := append(changes.List[corev1.Pod](k.pods), staticPods(layout.StaticPodDir)...)
+	l := volumes.List{Node: k.Node, OtherClaims: k.otherClaims(), HostPaths: hostPaths(pods)}
 	for _, pv := range changes.List[corev1.PersistentVolume](k.volumes) {
 		if directory(pv) == "" {
 			continue
