@@ -39,6 +39,9 @@ func (m *merger) checkEffects(c *Config) {
 	}
 	each("write_files", func(n *yaml.Node, at place) {
 		path := get(n, "path").Value
+		if owner := get(n, "owner"); owner != nil && c.lacksOwner(owner.Value) {
+			m.refuseNew(at, "its owner names a user or group that the machine lacks; give a number, such as 1000:1000")
+		}
 		i := slices.IndexFunc(unread, func(u [2]string) bool { return strings.HasPrefix(path, u[0]) })
 		switch content := get(n, "content"); {
 		case i >= 0:

@@ -163,7 +163,7 @@ func find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 	add(filepath.Join(root, Owner))
 	add(filepath.Join(root, UserData))
 	for _, path := range files(filepath.Join(root, Dir)) {
-		if ext := filepath.Ext(path); ext == ".yaml" || ext == ".yml" {
+		if ext := strings.ToLower(filepath.Ext(path)); ext == ".yaml" || ext == ".yml" {
 			add(path)
 		} else {
 			warnings = append(warnings, path+" is not read: its name must end in .yaml")

@@ -25,6 +25,7 @@ func TestFind(t *testing.T) {
 		{[]string{Seed, seed + "a.yaml"}, []string{Seed}, "a.yaml is not read"},
 		{[]string{seed + "a.yaml", seed + "b.yaml"}, []string{seed + "a.yaml"}, "several config files"},
 		{[]string{Dir + "/b.yml", Dir + "/a.yaml", UserData, Owner, Seed}, []string{Seed, Owner, UserData, Dir + "/a.yaml", Dir + "/b.yml"}, ""},
+		{[]string{Dir + "/A.YAML"}, []string{Dir + "/A.YAML"}, ""},
 		{[]string{"/var/lib/cairn/config.yml"}, nil, "its name must be config.yaml"},
 	} {
 		root := t.TempDir()
