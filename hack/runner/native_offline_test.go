@@ -24,10 +24,10 @@ func TestNativeOffline(t *testing.T) {
 	lane.Gate(t, lane.Native)
 	t.Parallel()
 	const url = "https://10.88.0.111:6443"
-	withSecrets := agent("till-1", "10.88.0.112", url)
+	withSecrets := agent("lane-1", "10.88.0.112", url)
 	withSecrets.config = strings.Replace(withSecrets.config, "}", ", cluster: {offline_start: with-secrets}}", 1)
-	f := newFleet(t, first("office", "10.88.0.111"), withSecrets, agent("till-2", "10.88.0.113", url))
-	s := offlineShop{f, f.at("office"), f.at("till-1"), f.at("till-2")}
+	f := newFleet(t, first("back-room", "10.88.0.111"), withSecrets, agent("lane-2", "10.88.0.113", url))
+	s := offlineShop{f, f.at("back-room"), f.at("lane-1"), f.at("lane-2")}
 	s.open(t)
 	_ = t.Run("the server dies", s.testServerDies) &&
 		t.Run("power cut", s.testPowerCut) &&
@@ -38,7 +38,7 @@ func TestNativeOffline(t *testing.T) {
 func (s offlineShop) open(t *testing.T) {
 	s.startAll()
 	ctx := within(t, 4*time.Minute)
-	waitReady(ctx, t, s.access(ctx, t, "office"), "office", "till-1", "till-2")
+	waitReady(ctx, t, s.access(ctx, t, "back-room"), "back-room", "lane-1", "lane-2")
 	shop, err := os.ReadFile("testdata/offline-shop.yaml")
 	must(t, err)
 	shows(t, s.office, "kubectl get serviceaccounts", "default")
@@ -83,8 +83,8 @@ func (s offlineShop) sellsAgain(t *testing.T) {
 func (s offlineShop) powerOn(t *testing.T) {
 	t.Helper()
 	on := time.Now()
-	s.mustStart(s.specs["till-1"])
-	s.mustStart(s.specs["till-2"])
+	s.mustStart(s.specs["lane-1"])
+	s.mustStart(s.specs["lane-2"])
 	for _, till := range []host{s.till1, s.till2} {
 		shows(t, till, "crictl logs $(crictl ps -q --name till)", "sold")
 	}
@@ -93,15 +93,15 @@ func (s offlineShop) powerOn(t *testing.T) {
 }
 
 func (s offlineShop) testServerDies(t *testing.T) {
-	s.kill("office")
+	s.kill("back-room")
 	s.sellsAgain(t)
 	does(t, s.till2, "cairnctl restart dns")
 	s.sellsAgain(t)
 }
 
 func (s offlineShop) testPowerCut(t *testing.T) {
-	s.kill("till-1")
-	s.kill("till-2")
+	s.kill("lane-1")
+	s.kill("lane-2")
 	s.powerOn(t)
 	showsProblem(t, s.till1, problem.RunsOffline, "runs 2 pods")
 	showsProblem(t, s.till2, problem.PodWaitsForServer, "default/queue-0")
@@ -112,7 +112,7 @@ func (s offlineShop) testPowerCut(t *testing.T) {
 func (s offlineShop) testServerReturns(t *testing.T) {
 	const containers = "crictl ps -q --name 'till|ledger' | sort"
 	before := does(t, s.till1, containers) + does(t, s.till2, containers)
-	s.mustStart(s.specs["office"])
+	s.mustStart(s.specs["back-room"])
 	shows(t, s.office, inPod("cards", "/bin/busybox cat /spool/payment"), "^unsent$")
 	shows(t, s.office, inPod("ledger-0", "/bin/busybox cat /var/run/secrets/kubernetes.io/serviceaccount/token"), "^eyJ")
 	for _, till := range []host{s.till1, s.till2} {
@@ -129,15 +129,15 @@ func (s offlineShop) testServerReturns(t *testing.T) {
 
 // testShutdown switches the machines off one by one in the evening. In the morning the server does not start.
 func (s offlineShop) testShutdown(t *testing.T) {
-	s.powerOff(t, "till-1")
+	s.powerOff(t, "lane-1")
 	shows(t, s.till2, "zcat "+offlineRecord, `"name":"ledger-\w+-Absent"`)
-	s.powerOff(t, "till-2")
-	s.kill("office")
+	s.powerOff(t, "lane-2")
+	s.kill("back-room")
 	s.powerOn(t)
 
 	// The cluster has replaced the pods that the shutdown ended.
 	before := does(t, s.till1, "crictl ps -q --name ledger")
-	s.mustStart(s.specs["office"])
+	s.mustStart(s.specs["back-room"])
 	shows(t, s.till1, "crictl ps -q --name ledger | grep -v "+before, `^\w+$`)
 	shows(t, s.till1, "crictl ps -q --name ledger | wc -l", "^1$")
 	s.sells(t)

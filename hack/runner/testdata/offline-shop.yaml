@@ -1,4 +1,4 @@
-# A shop on the machines till-1, till-2 and a server. Each machine has a till, which sells once a second and checks each answer.
+# A shop on the machines lane-1, lane-2 and a server. Each machine has a till, which sells once a second and checks each answer.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: prices}
@@ -22,7 +22,7 @@ spec:
   template:
     metadata: {labels: {app: ledger}}
     spec:
-      nodeSelector: {kubernetes.io/hostname: till-1}
+      nodeSelector: {kubernetes.io/hostname: lane-1}
       terminationGracePeriodSeconds: 6
       containers:
       - name: ledger
@@ -85,12 +85,12 @@ kind: Service
 metadata: {name: any}
 spec: {selector: {app: till}, ports: [{port: 8080}]}
 ---
-# These two wait for a server: till-2 keeps no Secrets, and nothing binds the queue to its machine.
+# These two wait for a server: lane-2 keeps no Secrets, and nothing binds the queue to its machine.
 apiVersion: v1
 kind: Pod
 metadata: {name: cards}
 spec:
-  nodeName: till-2
+  nodeName: lane-2
   terminationGracePeriodSeconds: 1
   containers: [{name: cards, image: cairn.local/hello:1, envFrom: [{secretRef: {name: terminal}}], volumeMounts: [{name: spool, mountPath: /spool}]}]
   volumes: [{name: spool, emptyDir: {}}]
@@ -103,6 +103,6 @@ spec:
   template:
     metadata: {labels: {app: queue}}
     spec:
-      nodeSelector: {kubernetes.io/hostname: till-2}
+      nodeSelector: {kubernetes.io/hostname: lane-2}
       terminationGracePeriodSeconds: 1
       containers: [{name: queue, image: cairn.local/hello:1}]
