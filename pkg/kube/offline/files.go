@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"k8s.io/client-go/util/cert"
+
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 )
 
 // FileName is the name of both copies of a record.
@@ -80,7 +82,7 @@ func (f Files) kept(r record) record {
 // the disk what Keep no longer allows.
 func (f Files) boot() error {
 	if f.Keep == KeepNothing {
-		return remove(f.Disk)
+		return atomicfile.Remove(f.Disk)
 	}
 	mark, err := os.OpenFile(filepath.Join(f.RunDir, "offline-booted"), os.O_CREATE|os.O_EXCL, 0o600)
 	first := err == nil
@@ -123,11 +125,6 @@ func (f Files) save(r record) error {
 	return update(f.Disk, f.kept(r))
 }
 
-func (f Files) forget() error { return errors.Join(remove(f.memory()), remove(f.Disk)) }
-
-func remove(path string) error {
-	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+func (f Files) forget() error {
+	return errors.Join(atomicfile.Remove(f.memory()), atomicfile.Remove(f.Disk))
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
+	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -132,7 +133,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		return nil
 	}
 	// From here on the pods may differ from the old record, so a restart must not return to it.
-	if err := remove(k.memory()); err != nil {
+	if err := atomicfile.Remove(k.memory()); err != nil {
 		return err
 	}
 	var recording sync.WaitGroup
