@@ -67,6 +67,7 @@ type Server struct {
 	balancer   *servicelb.Controller
 	volumes    *storage.Controller
 	namespaces cache.SharedIndexInformer
+	nodes      cache.SharedIndexInformer
 	dynamic    dynamic.Interface
 	applier    *deploy.Applier
 	started    chan struct{} // closed when the two above are set
@@ -76,6 +77,7 @@ type Server struct {
 func (s *Server) Install(server *genericapiserver.GenericAPIServer, shared informers.SharedInformerFactory, kubelets kubeletclient.KubeletClientConfig) (err error) {
 	s.started = make(chan struct{})
 	s.namespaces = shared.Core().V1().Namespaces().Informer()
+	s.nodes = shared.Core().V1().Nodes().Informer()
 	s.balancer = servicelb.New(shared, s.virtualIP(), slices.Concat(s.Settings.PodCIDRs, s.Settings.ServiceCIDRs))
 	s.volumes = storage.NewController(shared, !s.Cluster.Disabled(enabled.Storage), s.Log)
 	if !s.Cluster.Disabled(enabled.Metrics) {
@@ -215,9 +217,12 @@ func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface)
 			return err
 		}
 	}
+	if !cache.WaitForCacheSync(ctx.Done(), s.nodes.HasSynced) { // without Nodes, Traefik would scale down
+		return nil
+	}
 	options := helm.Options{
 		Client: client, Dynamic: s.dynamic, Applier: s.applier, Static: filepath.Join(s.Dir, "static"), Log: s.Log,
-		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translate},
+		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translator(s.nodes)},
 	}
 	if !s.Cluster.Disabled(enabled.DNS) {
 		options.Resolver = helm.Resolver{Address: s.Settings.DNSIPs()[0], Domain: s.Settings.ClusterDomain}

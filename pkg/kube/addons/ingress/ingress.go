@@ -1,7 +1,7 @@
 // Package ingress installs Traefik when a cluster first wants it: with its first Ingress or IngressRoute, or with a HelmChartConfig for
 // it. Until then it costs no pod and no download. Only Traefik's kinds exist from the start, so that people can apply their objects.
 //
-// The chart is Cairn's own. values.go and arguments.go give it the values of Traefik's chart.
+// The chart is Cairn's own. values.go and arguments.go give it the values of Traefik's chart. placement.go runs it on two servers.
 package ingress
 
 import (

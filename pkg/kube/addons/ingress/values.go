@@ -11,18 +11,27 @@ import (
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/tools/cache"
 	"sigs.k8s.io/yaml"
+
+	"github.com/cairn-os/cairn/pkg/kube/addons/helm"
+	"github.com/cairn-os/cairn/pkg/kube/changes"
 )
 
 // tree is a map of values.
 type tree = map[string]any
 
-// Translate is the helm.Translator of Chart. It takes the values of Traefik's own chart, also in the forms that earlier versions of k3s
-// had. It merges them over the defaults in values.yaml, and adds Traefik's command line as "arguments" and its image as "imageName".
-// It returns an error only if the files of the root cannot be read.
-func Translate(config tree) (values tree, ignored []string, err error) { return translate(dir, config) }
+// Translator returns the helm.Translator of Chart. It takes the values of Traefik's own chart, also in the forms that earlier versions of
+// k3s had. It merges them over the defaults in values.yaml, adds Traefik's command line as "arguments" and its image as "imageName", and
+// places the pods on the Nodes of a synced informer. It returns an error only if the files of the root cannot be read.
+func Translator(nodes cache.SharedIndexInformer) helm.Translator {
+	return func(config tree) (tree, []string, error) {
+		return translate(dir, config, changes.List[corev1.Node](nodes))
+	}
+}
 
-func translate(dir string, config tree) (values tree, ignored []string, err error) {
+func translate(dir string, config tree, nodes []*corev1.Node) (values tree, ignored []string, err error) {
 	text, err := os.ReadFile(filepath.Join(dir, "values.yaml"))
 	if err != nil {
 		return nil, nil, err
@@ -40,10 +49,11 @@ func translate(dir string, config tree) (values tree, ignored []string, err erro
 	t.merge("", values, config)
 	t.completePorts(values)
 	values["imageName"], values["arguments"] = imageName(values), t.arguments(values)
+	place(values, config, nodes)
 	return values, t.ignored, nil
 }
 
-// translation is one call of Translate.
+// translation is one call of translate.
 type translation struct {
 	known   options
 	ignored []string

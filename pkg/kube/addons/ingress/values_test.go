@@ -53,7 +53,7 @@ func TestTranslate(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(tt.config), &config); err != nil {
 			t.Fatal(err)
 		}
-		values, ignored, err := translate(dir, config)
+		values, ignored, err := translate(dir, config, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -79,7 +79,7 @@ func FuzzTranslate(f *testing.F) {
 		if yaml.Unmarshal([]byte(text), &config) != nil {
 			return
 		}
-		if _, _, err := translate(dir, config); err != nil {
+		if _, _, err := translate(dir, config, nil); err != nil {
 			t.Error(err)
 		}
 	})

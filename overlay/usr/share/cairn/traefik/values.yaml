@@ -8,7 +8,7 @@ commonLabels: {}
 deployment:
   enabled: true
   kind: Deployment # or DaemonSet
-  replicas: 1
+  replicas: 1 # 2 with two or more servers; see `cairnctl help ingress`
   revisionHistoryLimit: 3
   minReadySeconds: 0
   terminationGracePeriodSeconds: 30
@@ -25,7 +25,7 @@ deployment:
   hostAliases: []
   lifecycle: {}
 updateStrategy: {}
-podDisruptionBudget: {enabled: false, minAvailable: null, maxUnavailable: null}
+podDisruptionBudget: {enabled: false, minAvailable: null, maxUnavailable: null} # with those 2: maxUnavailable 1
 autoscaling: {enabled: false, minReplicas: 1, maxReplicas: 3, metrics: [], behavior: {}}
 hostNetwork: false
 env: []

@@ -1,10 +1,5 @@
 {{- $v := .Values }}
 {{- $d := $v.deployment }}
-{{- $ownsHostPorts := $v.hostNetwork }}
-{{- range $v.ports }}{{ if .hostPort }}{{ $ownsHostPorts = true }}{{ end }}{{ end }}
-{{- /* A new pod cannot start beside an old one that has its ports. */}}
-{{- $strategy := $v.updateStrategy | default (dict "type" "RollingUpdate" "rollingUpdate"
-  (ternary (dict "maxUnavailable" 1 "maxSurge" 0) (dict "maxUnavailable" 0 "maxSurge" 1) $ownsHostPorts)) }}
 {{- $annotations := dict }}
 {{- with get $v.ports (($v.metrics.prometheus).entryPoint | default "") }}
 {{- $annotations = dict "prometheus.io/scrape" "true" "prometheus.io/path" "/metrics" "prometheus.io/port" (int .port | toString) }}
@@ -22,9 +17,9 @@ spec:
   {{- if not $v.autoscaling.enabled }}
   replicas: {{ int $d.replicas }}
   {{- end }}
-  strategy: {{ toJson $strategy }}
+  strategy: {{ toJson $v.updateStrategy }}
   {{- else }}
-  updateStrategy: {{ toJson $strategy }}
+  updateStrategy: {{ toJson $v.updateStrategy }}
   {{- end }}
   revisionHistoryLimit: {{ int $d.revisionHistoryLimit }}
   minReadySeconds: {{ int $d.minReadySeconds }}
@@ -40,14 +35,6 @@ spec:
       hostNetwork: {{ $v.hostNetwork }}
       dnsPolicy: {{ $d.dnsPolicy | default "ClusterFirstWithHostNet" }}
       {{- $optional := pick $v "nodeSelector" "affinity" "tolerations" "topologySpreadConstraints" }}
-      {{- /* It reads all Secrets, and a node can get the token of each of its pods. So it stays on servers unless the owner places it. */}}
-      {{- $onePerNode := or (ne $d.kind "Deployment") (and $ownsHostPorts (gt (int $d.replicas) 1)) }}
-      {{- if not (or $onePerNode $v.nodeSelector $v.affinity $v.topologySpreadConstraints) }}
-      affinity:
-        nodeAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            nodeSelectorTerms: [{matchExpressions: [{key: node-role.kubernetes.io/control-plane, operator: Exists}]}]
-      {{- end }}
       {{- $_ := set $optional "securityContext" $v.podSecurityContext }}
       {{- range $key, $value := merge $optional (pick $d "initContainers" "imagePullSecrets" "dnsConfig" "hostAliases") }}
       {{- if $value }}
