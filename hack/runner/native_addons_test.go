@@ -1,8 +1,6 @@
 package runner
 
 import (
-	"archive/tar"
-	"bytes"
 	"context"
 	"encoding/pem"
 	"errors"
@@ -14,27 +12,20 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
-	"testing/fstest"
 	"time"
 
 	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	"github.com/google/go-containerregistry/pkg/registry"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
-	"github.com/google/go-containerregistry/pkg/v1/mutate"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
-	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
-	"github.com/google/go-containerregistry/pkg/v1/types"
-	"sigs.k8s.io/yaml"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/thirdparty"
-	"github.com/cairn-os/cairn/pkg/build/cache"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -97,35 +88,15 @@ func serves(t *testing.T, addresses ...string) {
 	}
 }
 
-// traefik returns the path of a static build of Traefik, of the minor version that the add-on starts: the one on PATH, or else
-// conda-forge's. Debian has none, and its Go module lacks a package that it needs. The error wraps exec.ErrNotFound if this machine
-// has no way to get it.
-var traefik = sync.OnceValues(func() (string, error) {
-	if path, err := exec.LookPath("traefik"); err == nil {
-		return path, nil
-	}
-	c, err := cache.Open("")
-	if err != nil {
-		return "", err
-	}
-	return thirdparty.Conda(context.Background(), c, "traefik", traefikSeries)
-})
-
-// traefikSeries is the minor version of the Traefik that the add-on starts.
-const traefikSeries = "3.7"
+// traefik is thirdparty.Traefik, once for all tests.
+var traefik = sync.OnceValues(func() (string, error) { return thirdparty.Traefik(context.Background()) })
 
 // traefikTag returns the tag of the image that the add-on pulls.
 func traefikTag(t *testing.T) string {
 	t.Helper()
-	const path = "../../overlay/usr/share/cairn/traefik/values.yaml"
-	text, err := os.ReadFile(path)
+	tag, err := thirdparty.TraefikTag("../../overlay")
 	must(t, err)
-	var values struct{ Image struct{ Tag string } }
-	must(t, yaml.Unmarshal(text, &values))
-	if !strings.HasPrefix(values.Image.Tag, "v"+traefikSeries+".") {
-		t.Fatalf("%s has the tag %q, but the tests run Traefik %s: change traefikSeries", path, values.Image.Tag, traefikSeries)
-	}
-	return values.Image.Tag
+	return tag
 }
 
 // needTraefik skips t on a developer's machine that cannot get Traefik. In CI it fails instead.
@@ -151,20 +122,7 @@ func shopImages(t *testing.T) map[string]v1.Image {
 
 // imageOf returns the demonstration's image with a static program in its root, which it starts.
 func imageOf(t *testing.T, path string) v1.Image {
-	image, err := tarball.ImageFromPath(builtImage(t).Hello, nil)
-	must(t, err)
-	program, err := os.ReadFile(path)
-	must(t, err)
-	const loader = "lib64/ld-linux-x86-64.so.2" // a position-independent build needs it
-	ld, err := os.ReadFile("/" + loader)
-	must(t, err)
-	var layer bytes.Buffer
-	w := tar.NewWriter(&layer)
-	must(t, w.AddFS(fstest.MapFS{filepath.Base(path): {Data: program, Mode: 0o755}, loader: {Data: ld, Mode: 0o755}}))
-	must(t, w.Close())
-	image, err = mutate.AppendLayers(image, static.NewLayer(layer.Bytes(), types.DockerUncompressedLayer))
-	must(t, err)
-	image, err = mutate.Config(image, v1.Config{Entrypoint: []string{"/" + filepath.Base(path)}})
+	image, err := thirdparty.ProgramImage(builtImage(t).Hello, path)
 	must(t, err)
 	return image
 }
