@@ -49,6 +49,7 @@ func translate(dir string, config tree, nodes []*corev1.Node) (values tree, igno
 	t.merge("", values, config)
 	t.completePorts(values)
 	values["imageName"], values["arguments"] = imageName(values), t.arguments(values)
+	values["env"] = withPings(values["env"].([]any))
 	place(values, config, nodes)
 	return values, t.ignored, nil
 }
@@ -276,4 +277,19 @@ func (t *translation) completePorts(values tree) {
 		}
 		port["protocol"] = strings.ToUpper(cmp.Or(scalar(port["protocol"]), "TCP"))
 	}
+}
+
+// withPings adds the variables by which Traefik notices in 6 seconds that its API server has died. With client-go's defaults, it would
+// send requests to that machine's pods for 45. The owner's variables win.
+func withPings(env []any) []any {
+	for _, name := range []string{"HTTP2_READ_IDLE_TIMEOUT_SECONDS", "HTTP2_PING_TIMEOUT_SECONDS"} {
+		isSet := slices.ContainsFunc(env, func(item any) bool {
+			variable, _ := item.(tree)
+			return variable["name"] == name
+		})
+		if !isSet {
+			env = append(env, tree{"name": name, "value": "3"})
+		}
+	}
+	return env
 }

@@ -2,6 +2,7 @@ package ingress
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -64,6 +65,14 @@ func TestTranslate(t *testing.T) {
 		if got := strings.Join(ignored, "; "); got != tt.ignored {
 			t.Errorf("%s: ignored %q; want %q", tt.config, got, tt.ignored)
 		}
+	}
+}
+
+// Helm's server-side apply refuses a variable that is there twice.
+func TestOwnVariablesWin(t *testing.T) {
+	got := fmt.Sprint(placed(t, "", "env: [{name: HTTP2_PING_TIMEOUT_SECONDS, value: '9'}]")["env"])
+	if want := "[map[name:HTTP2_PING_TIMEOUT_SECONDS value:9] map[name:HTTP2_READ_IDLE_TIMEOUT_SECONDS value:3]]"; got != want {
+		t.Errorf("env = %s; want %s", got, want)
 	}
 }
 
