@@ -106,8 +106,25 @@ func reverse(conn net.Conn, ping time.Duration) (*http.ClientConn, error) {
 	return client, conn.SetDeadline(time.Time{})
 }
 
+// heardConn calls heard after each read that brings data.
+type heardConn struct {
+	net.Conn
+	heard func()
+}
+
+func (c heardConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if n > 0 {
+		c.heard()
+	}
+	return n, err
+}
+
 // accept makes conn the connection of t, and t available.
 func (s *Server) accept(conn net.Conn, t *tunnel) (err error) {
+	if s.o.Heard != nil {
+		conn = heardConn{conn, func() { s.o.Heard(t.node) }}
+	}
 	if t.client, err = reverse(conn, s.o.ping); err != nil {
 		return err
 	}

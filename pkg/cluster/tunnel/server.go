@@ -50,7 +50,9 @@ type ServerOptions struct {
 	// IsServer reports whether a node may carry connections to pods and Services while the own node has no tunnel. Without it
 	// none may. Calls are concurrent.
 	IsServer func(node string) bool
-	Log      *slog.Logger
+	// Heard, if set, is called whenever data arrives from a node. Calls are concurrent.
+	Heard func(node string)
+	Log   *slog.Logger
 
 	ping, closeCheck time.Duration // pingAfter and closeCheck, shorter in tests
 }
