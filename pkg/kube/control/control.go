@@ -44,10 +44,12 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/presence"
 	"github.com/cairn-os/cairn/pkg/cluster/revocation"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
+	"github.com/cairn-os/cairn/pkg/kube/control/failover"
 	"github.com/cairn-os/cairn/pkg/kube/control/lockout"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/relay"
@@ -132,6 +134,7 @@ type plane struct {
 	tunnels        *tunnel.Server // nil: there are none
 	relay          *relay.Relay
 	nodes          *nodeBook
+	presence       *presence.Monitor
 	revocations    *revocations
 	machines       *machines.Registry
 	migration      objects.Cluster
@@ -205,21 +208,23 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	}
 	p.revocations = newRevocations(o, p.client, p.machines.Withdraw, log)
 	p.bootstrap = p.newBootstrap()
+	p.nodes = newNodeBook(p.client, slices.Concat(o.Settings.PodCIDRs, o.Settings.ServiceCIDRs))
+	p.presence = p.newPresence()
 	work := &controllers{
 		components: p.components, own: o.Controllers, rotation: p.rotationLeader, converted: p.bootstrap.converted, isNew: p.isNew.Load,
 		client: p.client, trial: o.Trial, board: o.Problems, log: log,
 	}
 	work.own = append(slices.Clip(work.own), Controller{Name: "kubelet CA", Run: o.publishKubeletCA})
 	work.own = append(work.own, Controller{Name: "migration", Run: func(ctx context.Context, _ kubernetes.Interface) error { return p.migration.Run(ctx) }})
+	work.own = append(work.own, Controller{Name: "failover", Run: failover.Controller{Losses: p.presence.Losses, Log: log}.Run})
 	if o.checksPolicies() {
 		work.own = append(work.own, Controller{Name: "policy types", Run: checkPolicies})
 	}
-	if p.leadership, err = newLeadership(o, p.config, log, work.run); err != nil {
+	if p.leadership, err = newLeadership(o, p.config, log, p.presence, work.run); err != nil {
 		return nil, err
 	}
 	p.clocks = newClocks(o, p.client, log)
 	p.leadership.wrongClock = p.clocks.wrong
-	p.nodes = newNodeBook(p.client, slices.Concat(o.Settings.PodCIDRs, o.Settings.ServiceCIDRs))
 	p.front.nodes, p.nodes.gone = p.nodes, p.nodeGone
 	if p.front.kubeconfigs, err = access.NewChecker(p.client, p.revocations.list, p.kubeconfigRevoked); err != nil {
 		return nil, err
@@ -249,7 +254,8 @@ func (p *plane) makeTunnels() error {
 	}
 	var err error
 	p.tunnels, err = tunnel.NewServer(tunnel.ServerOptions{
-		Socket: p.options.egressSocket(), Node: p.options.Node, Addresses: p.nodes.addresses, IsServer: p.nodes.isServer, Log: p.log,
+		Socket: p.options.egressSocket(), Node: p.options.Node, Addresses: p.nodes.addresses, IsServer: p.nodes.isServer, Heard: p.presence.Heard,
+		Log: p.log,
 	})
 	if err != nil {
 		return err
@@ -311,6 +317,9 @@ func (p *plane) startClients(ctx context.Context) {
 			return p.rotationServer().Run(ctx)
 		}},
 		{"trial", func(ctx context.Context) error { return p.data.followTrial(ctx, o.emulated != "") }},
+	}
+	if p.tunnels != nil {
+		all = append(all, component{"presence", p.runPresence})
 	}
 	if o.AdminSocket != "" {
 		all = append(all, component{"operator", p.operator().serve})

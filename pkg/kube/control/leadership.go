@@ -2,7 +2,6 @@ package control
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -18,8 +17,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/leaderelection"
-	"k8s.io/client-go/tools/leaderelection/resourcelock"
 
+	"github.com/cairn-os/cairn/pkg/cluster/presence"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -49,8 +48,8 @@ type leaseTimes struct {
 	alone    time.Duration // the same for the cluster's only server, whose lease lasts that much longer
 }
 
-// nodeLease returns the times of a real cluster. Another server takes over 20 s to 24 s after the last renewal by a server that died, and
-// at most 5 s after a server stopped in order.
+// nodeLease returns the times of a real cluster. Another server takes over 20 s to 24 s after the last renewal by a process that died, at
+// most 5 s after a server stopped in order, and at once when the holder's whole machine is gone; see lock.Get.
 func nodeLease() leaseTimes {
 	return leaseTimes{
 		lasts: 20 * time.Second, deadline: 9 * time.Second, retry: 2 * time.Second, renew: 3 * time.Second, alone: time.Minute,
@@ -81,6 +80,7 @@ type leadership struct {
 	log      *slog.Logger
 	times    leaseTimes
 	identity string
+	presence *presence.Monitor
 	// controllers runs the controllers until its context ends, and calls started once they work.
 	controllers func(ctx context.Context, started func()) error
 
@@ -96,7 +96,7 @@ type leadership struct {
 	wrongClock <-chan string
 }
 
-func newLeadership(o Options, config *rest.Config, log *slog.Logger, controllers func(context.Context, func()) error) (*leadership, error) {
+func newLeadership(o Options, config *rest.Config, log *slog.Logger, others *presence.Monitor, controllers func(context.Context, func()) error) (*leadership, error) {
 	times := o.lease
 	if times == (leaseTimes{}) {
 		times = nodeLease()
@@ -110,7 +110,7 @@ func newLeadership(o Options, config *rest.Config, log *slog.Logger, controllers
 	}
 	refused := make(chan struct{})
 	return &leadership{
-		node: o.Node, client: client, log: log, times: times, controllers: controllers,
+		node: o.Node, client: client, log: log, times: times, controllers: controllers, presence: others,
 		identity: o.Node + "_" + rand.String(8), settled: make(chan struct{}),
 		refused: refused, refuse: sync.OnceFunc(func() { close(refused) }), board: o.Problems,
 	}, nil
@@ -161,12 +161,11 @@ func (l *leadership) term(ctx context.Context) error {
 	l.elector.Store(elector)
 	// After the end of ctx, this server holds the lease until its controllers have ended.
 	hold, letGo := context.WithCancel(context.WithoutCancel(ctx))
+	lock.deposed = letGo
 	lost := make(chan struct{})
 	go func() { elector.Run(hold); close(lost) }()
 	defer func() { letGo(); <-lost }()
-	select {
-	case <-leading:
-	case <-ctx.Done():
+	if !l.awaitLead(ctx, leading) {
 		return nil
 	}
 	err = l.leadOn(ctx, lost)
@@ -181,6 +180,24 @@ func (l *leadership) term(ctx context.Context) error {
 		_ = retry.Pause(ctx, l.times.lasts) // long enough for the others to try
 	}
 	return nil
+}
+
+// awaitLead waits until this server leads. It gives up when ctx ends, and when the holder's machine is gone: the next term asks for the
+// lease at once, and this one only after up to 4.4 s.
+func (l *leadership) awaitLead(ctx context.Context, leading <-chan struct{}) bool {
+	for {
+		_, changed := l.presence.Losses()
+		select {
+		case <-leading:
+			return true
+		case <-ctx.Done():
+			return false
+		case <-changed:
+			if l.presence.Gone(l.leader()) {
+				return false
+			}
+		}
+	}
 }
 
 // leadOn runs the controllers, and starts them again whenever they ask for it. The server holds the lease all the time.
@@ -277,151 +294,3 @@ func (l *leadership) settle() { l.once.Do(func() { close(l.settled) }) }
 
 // awaitSettled waits until another server leads, or until this server leads and its controllers work.
 func (l *leadership) awaitSettled(ctx context.Context) error { return awaitClosed(ctx, l.settled) }
-
-// keptAtMost is how long a server that was alone keeps a lease that it cannot renew. Another server may have come back, and this one
-// may not be able to see it.
-const keptAtMost = 2 * time.Minute
-
-// lock is client-go's, with three changes: what an earlier process of the same node held counts as free, not every
-// renewal is written, and a server that is alone keeps the lease while its store does not answer.
-type lock struct {
-	*resourcelock.LeaseLock
-	node    string
-	alone   func(context.Context) (bool, error)
-	report  func(error)
-	times   leaseTimes
-	kept    bool                              // without a renewal
-	single  bool                              // the server was alone when the cluster last said something about that
-	written time.Time                         // of the last renewal
-	record  resourcelock.LeaderElectionRecord // as last written
-	log     *slog.Logger
-}
-
-func (l *leadership) newLock() *lock {
-	return &lock{
-		LeaseLock: &resourcelock.LeaseLock{
-			LeaseMeta:  metav1.ObjectMeta{Namespace: leaseNamespace, Name: leaseName},
-			Client:     l.client.CoordinationV1(),
-			LockConfig: resourcelock.ResourceLockConfig{Identity: l.identity},
-		},
-		node: l.node, times: l.times, alone: l.alone, report: l.report, log: l.log,
-	}
-}
-
-// Get returns the record. A lease of an earlier process of this node counts as free. After a power cut, a single server would wait 20 s
-// for its own old lease otherwise. There cannot be a second process: it could not listen on the apiserver's port.
-func (l *lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
-	record, _, err := l.LeaseLock.Get(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	if record.HolderIdentity != l.Identity() && nodeOfHolder(record.HolderIdentity) == l.node {
-		record.HolderIdentity = ""
-	}
-	raw, err := json.Marshal(record) // client-go compares it to notice changes
-	return record, raw, err
-}
-
-// Create implements resourcelock.Interface.
-func (l *lock) Create(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
-	l.countServers(ctx)
-	return l.wrote(time.Now(), r, l.LeaseLock.Create(ctx, r))
-}
-
-// countServers updates single. It comes before each write, also the one that takes the lease: by the first renewal, the start of the
-// controllers may have left a slow machine too busy to answer.
-func (l *lock) countServers(ctx context.Context) {
-	if alone, err := l.alone(ctx); err == nil {
-		l.single = alone
-	}
-}
-
-// Update implements resourcelock.Interface. It skips a renewal soon after another one, as each reaches the disk of every server. It also
-// ignores a failed renewal on a server that is alone: nobody could have taken over, and the disk of a small board may pause for some
-// seconds. But it reports that somebody else has the lease.
-func (l *lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
-	now := time.Now()
-	renewal := r.HolderIdentity == l.Identity() && l.record.HolderIdentity == r.HolderIdentity
-	age := now.Sub(l.written)
-	if renewal && age < l.times.renew {
-		return nil
-	}
-	l.countServers(ctx)
-	if renewal && l.single {
-		r.LeaseDurationSeconds += int(l.times.alone / time.Second)
-		if age < l.times.alone && r.LeaseDurationSeconds == l.record.LeaseDurationSeconds {
-			return nil
-		}
-	}
-	err := l.wrote(now, r, l.LeaseLock.Update(ctx, r))
-	mayKeep := renewal && l.single && now.Sub(l.written) < l.times.alone+keptAtMost
-	if err != nil && mayKeep && !l.taken(ctx, err) {
-		if !l.kept {
-			l.log.Warn("cannot renew the leader lease; this server stays leader, because there is no other", "error", err)
-		}
-		l.kept = true
-		return nil
-	}
-	return err
-}
-
-// taken reports whether a renewal failed with err because the lease is gone, or has another holder. A conflict does not prove that:
-// a renewal that timed out may have been written after all, and then the next one conflicts with it.
-func (l *lock) taken(ctx context.Context, err error) bool {
-	if apierrors.IsConflict(err) {
-		var record *resourcelock.LeaderElectionRecord
-		if record, _, err = l.LeaseLock.Get(ctx); err == nil {
-			return record.HolderIdentity != l.Identity()
-		}
-	}
-	return apierrors.IsNotFound(err)
-}
-
-// left returns how long the controllers may still work after the lease is lost. Another server waits as long as the lease lasts after it saw the
-// last renewal, which was not before this server sent it. A lease that was kept without a renewal expired long ago, and nobody
-// took it until now.
-func (l *lock) left(now time.Time) time.Duration {
-	if l.kept {
-		return controllersGrace
-	}
-	lasts := max(l.times.lasts, time.Duration(l.record.LeaseDurationSeconds)*time.Second)
-	return max(l.written.Add(lasts-leaseMargin).Sub(now), leastGrace)
-}
-
-func (l *lock) wrote(at time.Time, r resourcelock.LeaderElectionRecord, err error) error {
-	l.report(err)
-	if err == nil {
-		l.written, l.record, l.kept = at, r, false
-	}
-	return err
-}
-
-// release lets another server take over at once. It may fail: then the lease expires.
-func (l *lock) release(limit time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), limit)
-	defer cancel()
-	record, _, err := l.LeaseLock.Get(ctx)
-	if err != nil || record.HolderIdentity != l.Identity() {
-		return
-	}
-	now := metav1.Now()
-	err = l.LeaseLock.Update(ctx, resourcelock.LeaderElectionRecord{
-		LeaderTransitions: record.LeaderTransitions, LeaseDurationSeconds: 1, RenewTime: now, AcquireTime: now,
-	})
-	if err != nil {
-		l.log.Info("lease not released", "error", err)
-	}
-}
-
-// alone reports whether the Service default/kubernetes lists no other server.
-func (l *leadership) alone(ctx context.Context) (bool, error) {
-	slice, err := l.client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes", metav1.GetOptions{ResourceVersion: "0"})
-	if err != nil {
-		return false, err
-	}
-	addresses := 0
-	for _, e := range slice.Endpoints {
-		addresses += len(e.Addresses)
-	}
-	return addresses == 1, nil
-}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,13 +18,20 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/rest"
 	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/cairn-os/cairn/pkg/cluster/presence"
 )
 
 // testLeadershipOf returns one that works on a fake cluster, whose lease the holder has if it is not empty.
 func testLeadershipOf(t *testing.T, lease string, controllers func(context.Context, func()) error) (*leadership, *fake.Clientset) {
 	t.Helper()
 	o := DefaultOptions("shop-1")
-	l, err := newLeadership(o, &rest.Config{Host: "http://127.0.0.1:1"}, slog.New(slog.NewTextHandler(t.Output(), nil)), controllers)
+	log := slog.New(slog.NewTextHandler(t.Output(), nil))
+	others := presence.New(presence.Options{
+		Others: func() []string { return []string{"shop-2"} }, Addresses: func(string) []netip.Addr { return nil }, Log: log,
+		Ping: func(context.Context, []netip.Addr, time.Duration) (map[netip.Addr]bool, error) { return nil, nil },
+	})
+	l, err := newLeadership(o, &rest.Config{Host: "http://127.0.0.1:1"}, log, others, controllers)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,6 +357,59 @@ func TestAloneWritesSeldom(t *testing.T) {
 		time.Sleep(l.times.renew + 2*l.times.retry)
 		if seconds.Load() != 20 {
 			t.Errorf("beside another server the lease lasts %d s; want 20", seconds.Load())
+		}
+	})
+}
+
+// TestLeaseOfDeadMachine takes the lease early, but not from a server that only this one cannot hear.
+func TestLeaseOfDeadMachine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var leads atomic.Bool
+		l, client := testLeadershipOf(t, "shop-2_x", func(ctx context.Context, started func()) error {
+			leads.Store(true)
+			defer leads.Store(false)
+			return willing(ctx, started)
+		})
+		renewAsOther := func() {
+			leases := client.CoordinationV1().Leases(leaseNamespace)
+			lease, err := leases.Get(t.Context(), leaseName, metav1.GetOptions{})
+			if err != nil {
+				t.Fatal(err)
+			}
+			lease.Spec = coordinationv1.LeaseSpec{HolderIdentity: new("shop-2_x"), LeaseDurationSeconds: new(int32(20)), RenewTime: new(metav1.NowMicro())}
+			if _, err := leases.Update(t.Context(), lease, metav1.UpdateOptions{}); err != nil {
+				t.Fatal(err)
+			}
+			l.presence.Renewed("shop-2", leaseNamespace+"/"+leaseName, lease.Spec.RenewTime.Time)
+		}
+		renewAsOther()
+		go func() { _ = l.presence.Run(t.Context()) }() // it returns no error
+		ctx, cancel := context.WithCancel(t.Context())
+		done := make(chan error, 1)
+		go func() { done <- l.run(ctx) }()
+		l.presence.Heard("shop-2")
+		for range 20 {
+			renewAsOther()
+			if time.Sleep(4 * time.Second); leads.Load() {
+				t.Fatal("took the lease from a server that renews it")
+			}
+		}
+		l.presence.Heard("shop-2")
+		renewAsOther()
+		if time.Sleep(7 * time.Second); !leads.Load() {
+			t.Fatal("does not lead 7 s after the holder's machine has died")
+		}
+		client.PrependReactor("update", "leases", func(a clienttesting.Action) (bool, runtime.Object, error) { // the fake has no versions
+			own := *a.(clienttesting.UpdateAction).GetObject().(*coordinationv1.Lease).Spec.HolderIdentity == l.identity
+			return own, nil, apierrors.NewConflict(coordinationv1.Resource("leases"), leaseName, errors.New("changed"))
+		})
+		renewAsOther()
+		if time.Sleep(4500 * time.Millisecond); leads.Load() {
+			t.Error("still leads after a renewal has shown another holder")
+		}
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
 		}
 	})
 }

@@ -68,6 +68,7 @@ func TestRules(t *testing.T) {
 		{cairn, "create secrets kube-system/of-a-manifest", ""},
 		{cairn, "create pods kube-system/cairn-x", ""},
 		{cairn, "update nodes /till", "essential"},
+		{cairn, "delete pods shop/web", "essential"},
 		{&user.DefaultInfo{Name: pki.ControlUser}, "create secrets kube-system/cairn-node-till", ""},
 		{admin, "delete secrets kube-system/cairn-node-till", ""},
 		{admin, "update nodes /till", ""},

@@ -62,15 +62,15 @@ func essential(a admission.Attributes) bool {
 	if who.GetName() == user.KubeScheduler || slices.Contains(who.GetGroups(), user.NodesGroup) {
 		return true
 	}
+	deletesPod := resource == "pods" && a.GetOperation() == admission.Delete
 	if who.GetName() == pki.ControlUser {
-		return resource == "nodes" || resource == "certificatesigningrequests.certificates.k8s.io" || a.GetSubresource() == "status"
+		return resource == "nodes" || resource == "certificatesigningrequests.certificates.k8s.io" || a.GetSubresource() == "status" || deletesPod
 	}
 	switch controllerOf(a) {
 	case "endpoint-controller", "endpointslice-controller", "endpointslicemirroring-controller", "node-controller", "pod-garbage-collector",
 		"certificate-controller", "root-ca-cert-publisher", "service-account-controller":
 		return true
 	}
-	deletesPod := resource == "pods" && a.GetOperation() == admission.Delete
 	return ownsPods(a) && (deletesPod || a.GetSubresource() == "status")
 }
 
