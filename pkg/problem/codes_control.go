@@ -18,6 +18,9 @@ var (
 		"The server could not write its copy of the revoked kubeconfigs, revoked tokens and removed nodes.", controlRetries)
 	ServerClockWrong = define("ServerClockWrong", Error, ControlPlane, "The server's clock differs from those of the other servers.",
 		"Set the clock that is wrong, or give the machines a time server.")
+	ClusterSplit = define("ClusterSplit", Error, ControlPlane,
+		"Another server has this cluster's keys and a store of its own, as after a restore. Nodes may follow either.",
+		"Switch off the server that you do not want, and see `cairnctl help dead-machine`.")
 
 	ControllerFailing = define("ControllerFailing", Error, Addons, "One of Cairn's own controllers fails again and again.", controlRetries)
 

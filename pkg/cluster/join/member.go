@@ -2,16 +2,21 @@ package join
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
+	"net/http"
 	"net/url"
 	"os"
 	"slices"
 	"syscall"
 
+	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 )
 
 // resume gives a member what it lacks. The membership stays whatever the configuration says now. Only a new name makes an
@@ -50,6 +55,10 @@ func (j Joiner) resume(ctx context.Context, m *membership.Membership) error {
 
 // resumeServer is resume for a server. It has the keys of the CAs, so it makes most files by itself.
 func (j Joiner) resumeServer(ctx context.Context, m *membership.Membership) error {
+	if successor := split.Successor(j.Dir); successor != "" {
+		return refuse(CodeConfig, "%s has replaced this server: copy what you need from its volumes, then flash it again; "+
+			"see \"cairnctl help dead-machine\"", successor)
+	}
 	if err := j.checkDatastore(m); err != nil {
 		return err
 	}
@@ -128,10 +137,30 @@ func (j Joiner) joinAgain(ctx context.Context, code Code, why string) error {
 	}
 	j.Log.Warn("join: joining again", "cause", why)
 	err := j.join(ctx)
+	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" {
+		if other := j.otherServer(ctx); other != "" {
+			j.ServerURL = "https://" + other
+			err = j.join(ctx)
+		}
+	}
 	if r := new(Refusal); errors.As(err, &r) {
 		return refuse(r.Code, "%s, and joining again fails: %s", why, r.Text)
 	}
 	return err
+}
+
+// otherServer returns host:port of a server that has the CA of this machine's cluster, or "". The configured one may be dead for good.
+func (j Joiner) otherServer(ctx context.Context) (found string) {
+	known, _ := balancer.Kept(j.path("node", balancer.FileName)) // the local network may still offer one
+	r := Renewer{Machine: j.Machine, Servers: func() []string { return known }}
+	_ = r.each(ctx, func(s remote, roots []*x509.Certificate) error { // the caller reports the configured server's error
+		_, err := s.do(ctx, s.client(roots), http.MethodGet, CAPath, nil, maxCA)
+		if err == nil {
+			found = s.address
+		}
+		return err
+	})
+	return found
 }
 
 // compare logs where the configuration differs from the membership.

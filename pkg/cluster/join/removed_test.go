@@ -3,6 +3,7 @@ package join
 import (
 	"errors"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 )
 
 // counted serves the cluster and counts what it is asked.
@@ -200,4 +202,36 @@ func (c *cluster) plainStore(t *testing.T, node string) []byte {
 		t.Fatal(err)
 	}
 	return pair
+}
+
+// TestAgentJoinsAgainElsewhere has an agent that a restored cluster does not know. The server of its configuration is dead for good.
+func TestAgentJoinsAgainElsewhere(t *testing.T) {
+	c := newCluster(t)
+	o, _ := c.machine(membership.Agent, "shop", c.token(agentToken))
+	m := mustRun(t, o)
+	if err := Forget(t.Context(), c.client, "shop"); err != nil {
+		t.Fatal(err)
+	}
+	wantCode(t, o.renewer(m), CodeRemoved)
+	dead := httptest.NewServer(nil)
+	dead.Close()
+	o.ServerURL = "https://" + dead.Listener.Addr().String()
+	if err := os.WriteFile(o.path("node", "servers.json"), []byte(`{"servers": ["`+c.http.Listener.Addr().String()+`"]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if mustRun(t, o); Removed(o.Dir) || c.secretOf("shop") == nil {
+		t.Error("the agent is no member again")
+	}
+}
+
+func TestReplacedServerDoesNotStart(t *testing.T) {
+	c := newCluster(t)
+	o, _ := c.machine(membership.Server, "office", c.token(serverToken))
+	mustRun(t, o)
+	if err := errors.Join(os.Mkdir(o.path("store"), 0o700), os.WriteFile(o.path(split.SuccessorFile), []byte("till-1\n"), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if err := o.withDefaults().attempt(t.Context()); !IsRefusal(err) || !strings.Contains(err.Error(), "till-1 has replaced this server") {
+		t.Errorf("attempt = %v; want a refusal that names the successor", err)
+	}
 }

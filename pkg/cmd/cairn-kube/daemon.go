@@ -125,6 +125,11 @@ func runDaemon(log *slog.Logger, name string, args []string) (err error) {
 	if err != nil {
 		return err
 	}
+	if o.StoreSocket != "" { // servers with an external datastore share it, whatever was restored
+		watch := d.splitWatch(o)
+		o.Split = watch
+		go watch.Run(ctx)
+	}
 	errorlog.Install()
 	return control.Run(ctx, log, o, d.readyWhile(ctx, func(ctx context.Context) error { return apiserverAlive(ctx, o) }))
 }

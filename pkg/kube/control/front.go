@@ -17,6 +17,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/linux/linger"
@@ -38,6 +39,7 @@ type front struct {
 	sessions    sessions
 	tunnel      http.Handler // nil: there are no tunnels
 	links       http.Handler
+	split       http.Handler
 	log         *slog.Logger
 	now         func() time.Time
 	joining     atomic.Pointer[http.Handler] // nil until the cluster is ready to take machines in
@@ -45,7 +47,11 @@ type front struct {
 }
 
 func newFront(o Options, log *slog.Logger) *front {
-	return &front{node: o.Node, addresses: o.addresses, pods: o.Settings.PodCIDRs, clientCA: o.ca(pki.ClientCA), log: log, now: time.Now}
+	f := &front{node: o.Node, addresses: o.addresses, pods: o.Settings.PodCIDRs, clientCA: o.ca(pki.ClientCA), split: o.Split, log: log, now: time.Now}
+	if f.split == nil {
+		f.split = http.NotFoundHandler()
+	}
+	return f
 }
 
 // open lets machines join.
@@ -57,6 +63,8 @@ func (f *front) wrap(next http.Handler) http.Handler {
 		switch r.URL.Path {
 		case join.CAPath, join.JoinPath, join.RenewPath, enroll.Path:
 			f.serveJoin(w, r)
+		case split.Path:
+			f.split.ServeHTTP(w, r)
 		case tunnel.Path:
 			f.serveTunnel(w, r)
 		case tunnel.LinkPath:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
@@ -62,6 +63,7 @@ type Options struct {
 	Founding    *Founding      // nil on a server that joined
 	Tunnels     bool           // the apiserver reaches nodes and pods through connections that the nodes open
 	Controllers []Controller   // Cairn's own, beside those of Kubernetes
+	Split       http.Handler   // answers at split.Path; may be nil
 	Extension   Extension      // may be nil
 	Status      func(string)   // reports what the control plane waits for; may be nil
 	Problems    *problem.Board // gets what is wrong; may be nil
