@@ -67,6 +67,7 @@ var formats = []format{
 		{"request", "pkg/cluster/enroll", "Path Request"},
 		{"answer", "pkg/cluster/enroll", "Answer"},
 	}},
+	{name: "split", version: "pkg/cluster/split.Path", parts: []part{{"answer", "pkg/cluster/split", "Path Answer"}}},
 	{name: "tunnel", version: "pkg/cluster/tunnel.Path", parts: []part{{"request", "pkg/cluster/tunnel", "*Path upgrade *Header"}}},
 	{name: "remote", version: "pkg/cluster/remote.NodesPath", parts: []part{
 		{"remote", "pkg/cluster/remote", "Group NodesPath Subresource ArgParameter *Header Level NodeList"},
@@ -116,6 +117,8 @@ var formats = []format{
 			{"encryption", "pkg/boot/encryption", "stateFile State"},
 			{"reset", "pkg/boot/reset", "Request"},
 			{"restore", "pkg/boot/restore", "Plan"},
+			{"promotion", "pkg/cluster/split", "*File"},
+			{"promotion", "pkg/config", "PromotedFile"},
 			{"attempt", "pkg/upgrade/history", "attemptsDir Attempt"},
 			{"upgrade", "pkg/upgrade/history", "stateFile State"},
 			{"upgrade-request", "pkg/upgrade/history", "requestFile Request"},

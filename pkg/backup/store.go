@@ -50,6 +50,17 @@ func (b *Reader) Secrets(file, namespace string, visit func(atrest.Secret)) erro
 	})
 }
 
+// PersistentVolumes returns the names of those in the snapshot in file.
+func PersistentVolumes(file string) (names []string, err error) {
+	err = walkStore(file, func(kv *mvccpb.KeyValue) error {
+		if name, ok := bytes.CutPrefix(kv.Key, []byte("/registry/persistentvolumes/")); ok {
+			names = append(names, string(name))
+		}
+		return nil
+	})
+	return names, err
+}
+
 // walkStore calls visit with each key of the snapshot in file. It uses bbolt because the store's own reader links Kubernetes and dqlite,
 // which a workstation's cairnctl does not have. pkg/store/snapshot/DESIGN.md describes the format.
 func walkStore(file string, visit func(*mvccpb.KeyValue) error) error {

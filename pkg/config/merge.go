@@ -142,6 +142,9 @@ func (m *merger) read(s Source) (err error) {
 	m.changed = m.changed || r.strict && len(root.Content) > 0
 	m.k3os[s.Name], m.accepted[s.Name] = r.k3os, s.Accepted
 	m.problems, m.warnings = append(m.problems, r.problems...), append(m.warnings, r.warnings...)
+	if s.Promotes() {
+		m.forgetJoining()
+	}
 	m.merge(m.root, tree, field{typ: reflect.TypeFor[Config]()}, s.Name)
 	return nil
 }

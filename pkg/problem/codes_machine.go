@@ -39,7 +39,8 @@ var (
 	ServersElsewhere = define("ServersElsewhere", Error, Network, "The servers were in another network, and do not answer.",
 		"Check the uplink and the servers. If they have new addresses, run `cairnctl cluster reconnect ADDRESS`.")
 	ServersUnreachable = define("ServersUnreachable", Error, Network, "An agent reaches none of its servers.",
-		"See `cairnctl status` on the servers. If they have new addresses, run `cairnctl cluster reconnect ADDRESS`.")
+		"See `cairnctl status` on the servers. If they have new addresses, run `cairnctl cluster reconnect ADDRESS`. "+
+			"If all are dead, run `cairnctl restore --promote` on one agent; see `cairnctl help dead-machine`.")
 	NameServersSilent = define("NameServersSilent", Warning, Network, "No name server answers, so only the cluster's own names resolve.",
 		"Check the router and the uplink.")
 	RemoteLinkDown = define("RemoteLinkDown", Warning, Network, "Remote commands do not reach the machine through one of the servers.",

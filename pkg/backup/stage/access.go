@@ -11,7 +11,9 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/cluster/atrest"
+	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/revocation"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 )
 
@@ -25,7 +27,8 @@ type Access struct {
 	Nodes        []string     // but the one whose place this machine takes
 	ConfigTokens []string     // the keys of the first server's configuration whose tokens stay
 
-	tokens []revocation.Revocation // all others
+	tokens  []revocation.Revocation // all others
+	servers []string                // their identities
 }
 
 // Kubeconfig is the record of a kubeconfig. Package access writes it.
@@ -40,19 +43,30 @@ func (c Choice) forgetsRevocations(h backup.Header) bool {
 	return c.beginsStore() && c.IsNew && h.StoreBytes > 0
 }
 
-// confirmAccess asks the owner once s has unpacked the snapshot, and stages the end of the join tokens.
-func (r Restore) confirmAccess(b *backup.Reader, s Stager) error {
-	now, c := time.Now(), s.Choice
+// review completes c and asks the owner once s has unpacked the snapshot. It stages the end of the join tokens, and for a promotion that of the
+// backup's servers.
+func (r Restore) review(b *backup.Reader, s Stager, c *Choice) error {
+	now := time.Now()
 	a, err := readAccess(b, s.staged(backup.StoreEntry), now)
 	if err != nil {
 		return err
 	}
 	a.Nodes = slices.DeleteFunc(a.Nodes, func(name string) bool { return name == c.Membership.Node })
 	c.Access = &a
-	if err := r.Confirm(b.Header, c); err != nil {
+	if c.Promote {
+		notes, err := r.newerVolumes(s.staged(backup.StoreEntry))
+		if err != nil {
+			return err
+		}
+		c.Notes = append(c.Notes, notes...)
+	}
+	if err := r.Confirm(b.Header, *c); err != nil {
 		return err
 	}
-	return a.endTokens(s.staged(revocationsFile), now)
+	if err := a.endTokens(s.staged(revocationsFile), now); err != nil || !c.Promote {
+		return err
+	}
+	return split.SavePredecessors(s.staged(""), a.servers)
 }
 
 // readAccess reads the snapshot of b that was unpacked to file.
@@ -74,6 +88,9 @@ func (a *Access) add(s atrest.Secret, now time.Time) {
 		}
 	case "cairn-os.io/node":
 		a.Nodes = append(a.Nodes, strings.TrimPrefix(s.Name, "cairn-node-"))
+		if membership.Role(s.Data["role"]) == membership.Server {
+			a.servers = append(a.servers, string(s.Data["identity"]))
+		}
 	case "cairn-os.io/token":
 		id := strings.TrimPrefix(s.Name, "cairn-token-")
 		if key := token.ConfigKey(id); key == "" {

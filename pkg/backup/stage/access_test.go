@@ -1,7 +1,6 @@
 package stage
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -10,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/cairn-os/cairn/hack/frozen"
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/cluster/atrest"
@@ -48,15 +46,13 @@ func TestWhoCountsAgain(t *testing.T) {
 // TestBlankMachineEndsTokens stages a backup of 0.1.0, which has the lasting token agent.
 func TestBlankMachineEndsTokens(t *testing.T) {
 	for _, answer := range []error{nil, errors.New("no")} {
-		b, err := backup.Open(bytes.NewReader(frozen.Read(t, "backup/1.0/server.age")),
-			backup.PassphraseIdentity(func() (string, error) { return "oven tulip gravel monday", nil }))
-		must(t, err)
+		b := frozenBackup(t)
 		root := t.TempDir()
 		must(t, os.MkdirAll(root+layout.StateDir, 0o700))
 		var asked []*Access
 		r := Restore{Progress: io.Discard, Confirm: func(_ backup.Header, c Choice) error { asked = append(asked, c.Access); return answer }}
 		s := Stager{Root: root, Choice: Choice{Cluster: true, IsNew: true, Join: "builds no store", Membership: b.Membership}}
-		s.Review = func() error { return r.confirmAccess(b, s) }
+		s.Review = func() error { return r.review(b, s, &s.Choice) }
 		plan, err := s.Run(t.Context(), b)
 		if !errors.Is(err, answer) || len(asked) != 1 || asked[0] == nil {
 			t.Fatalf("Run = %v after the questions %v; want one, and %v", err, asked, answer)

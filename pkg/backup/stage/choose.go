@@ -1,14 +1,17 @@
 package stage
 
 import (
+	"crypto/x509"
 	"errors"
 	"fmt"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
@@ -21,6 +24,8 @@ type Request struct {
 	VolumesOnly bool // restore the volumes, and leave the cluster alone
 	KeepVolumes bool // leave the volumes that this machine has alone
 	KeepConfig  bool // do not restore the configuration
+	// Promote makes an agent the server of its cluster, in the place of the one that made the backup.
+	Promote bool
 }
 
 // Machine is the machine to restore on.
@@ -30,6 +35,11 @@ type Machine struct {
 	Membership *membership.Membership // nil if it belongs to no cluster
 	Keys       backup.ClusterKeys
 	HasDir     func(path string) bool
+
+	// These matter only for a promotion.
+	ServerCAs []*x509.Certificate // that the agent trusts
+	Memory    int64               // in bytes
+	Encrypted bool
 }
 
 // Choice is what a restore takes from a backup.
@@ -38,12 +48,15 @@ type Choice struct {
 	Cluster bool
 	// IsNew says that the machine is no server of that cluster yet.
 	IsNew bool
-	// Join is Request.Join.
-	Join string
+	// Join and Promote are those of Request.
+	Join    string
+	Promote bool
 	// Membership replaces the machine's, unless it is nil.
 	Membership *membership.Membership
 
 	Keys, Config, Manifests, Static, StaticPods bool
+	// AddedPods are the files of the backup's static pods that a promoted agent gets beside its own.
+	AddedPods []string
 
 	Volumes []backup.Volume
 	// Access is who counts again, if this machine cannot know who was put out after the backup. Only Restore sets it.
@@ -60,6 +73,9 @@ type Choice struct {
 func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 	if r.VolumesOnly && r.KeepVolumes {
 		return Choice{}, errors.New("--volumes-only and --keep-volumes contradict each other")
+	}
+	if r.Promote {
+		return choosePromotion(b, m, r)
 	}
 	isOtherAgent := !b.Header.Cluster && !strings.EqualFold(b.Header.Node, m.Name)
 	if isOtherAgent && !r.VolumesOnly {
@@ -114,10 +130,18 @@ func Choose(b *backup.Reader, m Machine, r Request) (Choice, error) {
 }
 
 func checkServer(h backup.Header, m Machine) error {
-	if m.Membership != nil && m.Membership.Role != membership.Server {
-		return fmt.Errorf("the backup is a server's, and this machine's role is %s. Restore it on a server or a blank machine; "+
-			"`cairnctl reset` makes this one blank", m.Membership.Role)
+	switch {
+	case m.Membership == nil || m.Membership.Role == membership.Server:
+		return checkKubernetes(h, m)
+	case m.Membership.Role == membership.Agent:
+		return errors.New("the backup is a server's, and this machine is an agent. If its servers are dead, add --promote: " +
+			"it then becomes the server, and keeps its images and volumes")
 	}
+	return fmt.Errorf("the backup is a server's, and this machine's role is %s. Restore it on a server or a blank machine; "+
+		"`cairnctl reset` makes this one blank", m.Membership.Role)
+}
+
+func checkKubernetes(h backup.Header, m Machine) error {
 	isSame := h.Kubernetes == m.Kubernetes
 	if !isSame && release.KubernetesSkips(h.Kubernetes, m.Kubernetes) {
 		return fmt.Errorf("the backup is of Kubernetes %s, and this machine runs %s. Kubernetes cannot skip a minor version or go back: "+
@@ -169,8 +193,12 @@ func (c Choice) paths() []string {
 	add(c.Cluster, storeDir)
 	add(c.Config, configFile)
 	add(c.StaticPods, backup.StaticPodsDir)
+	add(c.Promote, config.PromotedFile)
+	for _, name := range c.AddedPods {
+		paths = append(paths, path.Join(backup.StaticPodsDir, name))
+	}
 	if c.IsNew {
-		return append(paths, "server", "node") // as a whole: the rest in them is another cluster's
+		return append(paths, "server", nodeDir) // as a whole: the rest in them is another cluster's, or an agent's
 	}
 	add(c.Keys, "server/tls", "server/encryption.yaml")
 	add(c.Manifests, backup.ManifestsDir)

@@ -84,7 +84,7 @@ func TestChoose(t *testing.T) {
 		{name: "the next Kubernetes", machine: running("v1.38.0"), want: takesPlace},
 		{name: "a Kubernetes too new", machine: running("v1.39.0"), want: "error: the backup is of Kubernetes v1.37.3"},
 		{name: "an older Kubernetes", machine: running("v1.36.9"), want: "error: the backup is of Kubernetes v1.37.3"},
-		{name: "on an agent", machine: machine("c", membership.Agent, nil), want: "error: the backup is a server's"},
+		{name: "on an agent", machine: machine("c", membership.Agent, nil), want: "error: the backup is a server's, and this machine is an agent. If its servers are dead, add --promote"},
 		{name: "on a witness", machine: machine("c", membership.Witness, nil), want: "error: the backup is a server's"},
 		{name: "joining by an agent's backup", machine: server("a", keys), request: Request{Join: "h"}, agents: true, want: "error: --join needs"},
 		{name: "contradiction", machine: server("a", keys), request: Request{VolumesOnly: true, KeepVolumes: true}, want: "error: --volumes-only and"},

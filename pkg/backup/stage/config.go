@@ -15,13 +15,8 @@ import (
 // Config returns the config file that a new machine gets from a backup. It is the first of the machine's sources, so whatever
 // the machine's own ones say wins. It is an error if they do not fit together.
 func Config(b *backup.Reader, own []config.Source) ([]byte, error) {
-	own = slices.DeleteFunc(slices.Clone(own), func(s config.Source) bool {
-		return filepath.Base(s.Name) == filepath.Base(sources.Restored) // of an earlier restore
-	})
-	old, err := config.Parse("the backup's config.yaml", migrate.Config(b.Config))
-	if errors.Is(err, config.ErrNoConfig) {
-		old, err = new(config.Config), nil
-	}
+	own = withoutRestored(own)
+	old, err := configOf(b)
 	if err != nil {
 		return nil, err
 	}
@@ -33,13 +28,33 @@ func Config(b *backup.Reader, own []config.Source) ([]byte, error) {
 	if old.Hostname == "" { // the old machine had generated its name
 		old.Hostname = b.Header.Node
 	}
-	text, err := old.Marshal()
+	text, err := marshalRestored(old, b.Header.Node)
 	if err != nil {
 		return nil, err
 	}
-	text = append(fmt.Appendf(nil, "# From the backup of %s. Every other config file wins over this one.\n", b.Header.Node), text...)
-	_, _, err = config.Merge(slices.Insert(own, 0, config.Source{Name: "the backup's config.yaml", Data: text}))
+	_, _, err = config.Merge(slices.Insert(own, 0, config.Source{Name: backupConfig, Data: text}))
 	return text, err
+}
+
+// backupConfig names a backup's configuration in errors.
+const backupConfig = "the backup's config.yaml"
+
+func configOf(b *backup.Reader) (*config.Config, error) {
+	c, err := config.Parse(backupConfig, migrate.Config(b.Config))
+	if errors.Is(err, config.ErrNoConfig) {
+		return new(config.Config), nil
+	}
+	return c, err
+}
+
+// withoutRestored returns a copy of all without the config file of an earlier restore.
+func withoutRestored(all []config.Source) []config.Source {
+	return slices.DeleteFunc(slices.Clone(all), func(s config.Source) bool { return filepath.Base(s.Name) == filepath.Base(sources.Restored) })
+}
+
+func marshalRestored(c *config.Config, node string) ([]byte, error) {
+	text, err := c.Marshal()
+	return append(fmt.Appendf(nil, "# From the backup of %s. Every other config file wins over this one.\n", node), text...), err
 }
 
 // leaveOut removes from old what must not be merged key by key with the machine's own configuration.

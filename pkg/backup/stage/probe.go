@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cairn-os/cairn/pkg/cluster/discovery"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/layout"
 )
 
@@ -21,13 +23,19 @@ type Network struct {
 	IsOwn func(host string) bool
 	// Probe returns nil if an API server with a certificate of ca answers at host.
 	Probe func(ctx context.Context, ca *x509.Certificate, host string) error
+	// Find returns host:port of the API servers on the local network, of any cluster.
+	Find func(context.Context) []string
 }
 
 // OwnNetwork returns the Network of this machine.
 func OwnNetwork() Network {
-	return Network{IsOwn: isOwnAddress, Probe: func(ctx context.Context, ca *x509.Certificate, host string) error {
-		return probe(ctx, ca, layout.Address(host, layout.APIPort))
-	}}
+	return Network{
+		IsOwn: isOwnAddress,
+		Probe: func(ctx context.Context, ca *x509.Certificate, host string) error {
+			return probe(ctx, ca, layout.Address(host, layout.APIPort))
+		},
+		Find: func(ctx context.Context) []string { return discovery.Find(ctx, layout.APIPort) },
+	}
 }
 
 func isOwnAddress(host string) bool {
@@ -39,26 +47,10 @@ func isOwnAddress(host string) bool {
 func probe(ctx context.Context, ca *x509.Certificate, address string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	dialer := tls.Dialer{Config: &tls.Config{
-		InsecureSkipVerify: true, // VerifyConnection does it, without the clock: a blank board has no right time
-		VerifyConnection:   func(s tls.ConnectionState) error { return signedBy(ca, s.PeerCertificates) },
-	}}
+	dialer := tls.Dialer{Config: split.TLSConfig(ca)}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}
 	return conn.Close()
-}
-
-func signedBy(ca *x509.Certificate, chain []*x509.Certificate) error {
-	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: ca.NotBefore}
-	o.Roots.AddCert(ca)
-	for _, c := range chain {
-		o.Intermediates.AddCert(c)
-		if c.NotBefore.After(o.CurrentTime) {
-			o.CurrentTime = c.NotBefore
-		}
-	}
-	_, err := chain[0].Verify(o)
-	return err
 }

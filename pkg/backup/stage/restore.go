@@ -2,6 +2,8 @@ package stage
 
 import (
 	"context"
+	"crypto/x509"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -20,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/layout"
+	"github.com/cairn-os/cairn/pkg/linux/meminfo"
 	"github.com/cairn-os/cairn/pkg/store/offline"
 	"github.com/cairn-os/cairn/pkg/store/storeapi"
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
@@ -53,7 +56,8 @@ type Restore struct {
 // Result is a restore that the next boot completes.
 type Result struct {
 	Backup   backup.Header   `json:"backup"`
-	Cluster  bool            `json:"cluster"` // false: only volumes
+	Cluster  bool            `json:"cluster"`            // false: only volumes
+	Promoted bool            `json:"promoted,omitempty"` // an agent becomes the server
 	Volumes  []backup.Volume `json:"volumes"`
 	Notes    []string        `json:"notes,omitempty"`
 	Replaced string          `json:"replaced,omitempty"` // the directory that takes the machine's former files
@@ -84,7 +88,7 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 	}
 	c := stager.Choice
 	if c.forgetsRevocations(b.Header) {
-		stager.Review = func() error { return r.confirmAccess(b, stager) }
+		stager.Review = func() error { return r.review(b, stager, &c) }
 	} else if err := r.Confirm(b.Header, c); err != nil {
 		return Result{}, err
 	}
@@ -97,7 +101,8 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 			fmt.Fprintln(r.Progress, "warning: the other servers may serve the old state until they join:", err)
 		}
 	}
-	result := Result{Backup: b.Header, Cluster: c.Cluster, Volumes: c.Volumes, Notes: c.Notes, Others: c.mustJoin(b.Header.Members, m.Name)}
+	result := Result{Backup: b.Header, Cluster: c.Cluster, Promoted: c.Promote, Volumes: c.Volumes, Notes: c.Notes}
+	result.Others = c.mustJoin(b.Header.Members, m.Name)
 	if len(plan.Paths) > 0 {
 		result.Replaced = plan.Replaced()
 	}
@@ -145,8 +150,30 @@ func (r Restore) machine(ctx context.Context) (m Machine, err error) {
 		_, err := os.Stat(filepath.Join(r.Root, path))
 		return !errors.Is(err, fs.ErrNotExist)
 	}
-	m.Keys, err = backup.LoadClusterKeys(filepath.Join(r.Root, layout.StateDir))
+	if m.Keys, err = backup.LoadClusterKeys(filepath.Join(r.Root, layout.StateDir)); err != nil || !r.Promote {
+		return m, err
+	}
+	m.Encrypted = sources.Encrypted(r.Root)
+	if m.Memory, err = meminfo.Field(filepath.Join(r.Root, meminfo.Path), "MemTotal"); err != nil {
+		return m, err
+	}
+	if err := checkPromotable(m, r.Request); err != nil {
+		return m, err
+	}
+	m.ServerCAs, err = readCertificates(filepath.Join(r.Root, layout.AgentTLSDir, "server-ca.crt"))
 	return m, err
+}
+
+func readCertificates(file string) ([]*x509.Certificate, error) {
+	data, err := os.ReadFile(file)
+	if err != nil {
+		return nil, err
+	}
+	var der []byte
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+		der = append(der, block.Bytes...)
+	}
+	return x509.ParseCertificates(der)
 }
 
 // checkReboot returns an error if the reboot that completes a restore would do harm.
@@ -172,11 +199,7 @@ func (r Restore) prepare(ctx context.Context, b *backup.Reader, m Machine) (s St
 		return s, err
 	}
 	if s.Choice.Config {
-		own, _, err := sources.Next(r.Root)
-		if err == nil {
-			s.Config, err = Config(b, own)
-		}
-		if err != nil {
+		if err := r.addConfig(&s, b); err != nil {
 			return s, fmt.Errorf("the backup's configuration does not fit this machine's; fix that, or use --keep-config:\n%w", err)
 		}
 	}
@@ -187,10 +210,27 @@ func (r Restore) prepare(ctx context.Context, b *backup.Reader, m Machine) (s St
 	switch {
 	case r.Join != "":
 		return s, r.awaitServer(ctx, keys.ServerCA())
+	case r.Promote && !r.Force:
+		return s, r.checkServersDead(ctx, keys.ServerCA(), b.Header, m)
 	case r.Force || b.Header.StoreBytes == 0:
 		return s, nil
 	}
 	return s, r.checkAlone(ctx, keys.ServerCA(), b.Header.Members, s.Choice.IsNew)
+}
+
+// addConfig gives s the config files to restore.
+func (r Restore) addConfig(s *Stager, b *backup.Reader) error {
+	own, _, err := sources.Next(r.Root)
+	if err != nil {
+		return err
+	}
+	if !r.Promote {
+		s.Config, err = Config(b, own)
+		return err
+	}
+	p, err := promoteConfig(b, own, r.KeepConfig)
+	s.Config, s.Role, s.Choice.Notes = p.settings, p.role, append(s.Choice.Notes, p.notes...)
+	return err
 }
 
 // makeStore has cairn-store build a store from a snapshot. Its revisions begin after the microseconds since 1970. So they are

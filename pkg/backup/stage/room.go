@@ -15,26 +15,39 @@ import (
 
 // disk is what a restore asks of one file system, in bytes.
 type disk struct {
+	id               unix.Fsid
 	dir              string
 	size, need, free int64
 	replaces         bool // a volume on it goes to the trash
 }
 
+func diskOf(dir string) (*disk, error) {
+	var st unix.Statfs_t
+	if err := unix.Statfs(dir, &st); err != nil {
+		return nil, fmt.Errorf("statfs %s: %w", dir, err)
+	}
+	return &disk{id: st.Fsid, size: int64(st.Blocks) * int64(st.Bsize), free: int64(st.Bavail) * int64(st.Bsize)}, nil
+}
+
+// evictionMargin returns the room without which the kubelet evicts pods and deletes images.
+func (d *disk) evictionMargin() int64 { return d.size * volumes.EvictionPercent / 100 }
+
 // checkRoom refuses a backup that does not fit beside the files that it replaces, and one whose volumes could not go to the trash. They
-// stay there for a day at least, so the data partition must also keep the room without which the kubelet starts no pod.
+// stay there for a day at least, so the data partition must also keep the room without which the kubelet starts no pod. So must that of an agent
+// that is promoted.
 func (s Stager) checkRoom(h backup.Header) error {
 	const storeCopies = 3 // the snapshot, the database, and its log
 	disks := map[unix.Fsid]*disk{}
 	add := func(dir string, need int64) (*disk, error) {
-		var st unix.Statfs_t
-		if err := unix.Statfs(filepath.Join(s.Root, dir), &st); err != nil {
-			return nil, fmt.Errorf("statfs %s: %w", dir, err)
+		d, err := diskOf(filepath.Join(s.Root, dir))
+		if err != nil {
+			return nil, err
 		}
-		if disks[st.Fsid] == nil {
-			disks[st.Fsid] = &disk{dir: dir, size: int64(st.Blocks) * int64(st.Bsize), free: int64(st.Bavail) * int64(st.Bsize)}
+		if d.dir = dir; disks[d.id] == nil {
+			disks[d.id] = d
 		}
-		disks[st.Fsid].need += need
-		return disks[st.Fsid], nil
+		disks[d.id].need += need
+		return disks[d.id], nil
 	}
 	data, err := add(layout.StateDir, storeCopies*h.StoreBytes)
 	if err != nil {
@@ -50,8 +63,8 @@ func (s Stager) checkRoom(h backup.Header) error {
 			d.replaces = true
 		}
 	}
-	if data.replaces {
-		data.need += data.size * volumes.EvictionPercent / 100
+	if data.replaces || s.Choice.Promote {
+		data.need += data.evictionMargin()
 	}
 	for _, d := range disks {
 		switch {
@@ -61,6 +74,18 @@ func (s Stager) checkRoom(h backup.Header) error {
 		case d.need > d.free:
 			return fmt.Errorf("the backup needs %d MiB in %s, and %d MiB are free; make room there, or use a larger disk", d.need>>20, d.dir, d.free>>20)
 		}
+	}
+	return nil
+}
+
+// CheckDownload refuses to copy a backup of size bytes to dir if the kubelet would then evict pods.
+func CheckDownload(dir string, size int64) error {
+	d, err := diskOf(dir)
+	if err != nil {
+		return err
+	}
+	if need := size + d.evictionMargin(); need > d.free {
+		return fmt.Errorf("the download needs %d MiB in %s, and %d MiB are free; make room there, or bring the backup on a USB drive", need>>20, dir, d.free>>20)
 	}
 	return nil
 }

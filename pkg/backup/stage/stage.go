@@ -19,11 +19,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/volumetar"
 	"github.com/cairn-os/cairn/pkg/boot/restore"
+	"github.com/cairn-os/cairn/pkg/config"
 )
 
 // Paths below layout.StateDir.
 const (
 	storeDir       = "store"
+	nodeDir        = "node"
 	membershipFile = "node/membership.json"
 	configFile     = "config/restored.yaml" // sources.Restored
 )
@@ -34,6 +36,8 @@ type Stager struct {
 	Choice Choice
 	// Config is the config file to restore, if Choice.Config is true; see Config.
 	Config []byte
+	// Role is the content of config.PromotedFile, if Choice.Promote is true.
+	Role []byte
 	// MakeStore makes the directory of a new store's only member from a snapshot.
 	MakeStore func(ctx context.Context, dir, snapshot string) error
 	FromSeed  bool // see restore.Plan
@@ -140,6 +144,11 @@ func (s Stager) addCluster(ctx context.Context, b *backup.Reader) error {
 	}
 	if m := s.Choice.Membership; m != nil {
 		if err := m.Save(s.staged(membershipFile)); err != nil {
+			return err
+		}
+	}
+	if s.Choice.Promote {
+		if err := errors.Join(s.write(config.PromotedFile, s.Role), s.keepNodeFiles()); err != nil {
 			return err
 		}
 	}

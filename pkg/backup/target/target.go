@@ -147,7 +147,7 @@ func expired(all []File, newest string, keep int) []File {
 // then, so those of another installation come first. Backups that were set aside come last.
 func Choose(all []File, node, replacement string) (chosen File, others []File, err error) {
 	var regular, aside []File
-	for _, f := range newestOfEach(all) {
+	for _, f := range NewestOfEach(all) {
 		if f.SetAside {
 			aside = append(aside, f)
 		} else {
@@ -167,7 +167,7 @@ func Predecessor(all []File, node, installation string) (File, bool) {
 	if slices.ContainsFunc(all, func(f File) bool { return f.Installation == installation && !f.SetAside }) {
 		return File{}, false
 	}
-	for _, f := range newestOfEach(all) {
+	for _, f := range NewestOfEach(all) {
 		if !f.SetAside && (node == "" || f.Node == node) {
 			return f, true
 		}
@@ -199,8 +199,8 @@ func choose(newest []File, node, replacement string) (chosen File, others []File
 	return foreign[0], append(foreign[1:], own...), nil
 }
 
-// newestOfEach returns the newest backup of each installation, the newest first.
-func newestOfEach(all []File) (newest []File) {
+// NewestOfEach returns the newest backup of each installation, the newest first.
+func NewestOfEach(all []File) (newest []File) {
 	for _, f := range all {
 		at := slices.IndexFunc(newest, func(n File) bool { return cmp.Or(n.Installation, n.Node) == cmp.Or(f.Installation, f.Node) })
 		if at < 0 {

@@ -16,6 +16,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/approver"
 	"github.com/cairn-os/cairn/pkg/cluster/join"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
+	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/addons"
 	"github.com/cairn-os/cairn/pkg/kube/control"
@@ -144,6 +145,9 @@ func (d *daemon) keepNodes(ctx context.Context, client kubernetes.Interface, o c
 	}
 	approvals := machines.New(machines.Options{Client: client, Dynamic: objects, Log: d.log})
 	settings := nodes.Options{Client: client, Node: o.Node, Withdraw: approvals.Withdraw, Log: d.log}
+	if settings.Predecessors, err = split.Predecessors(layout.StateDir); err != nil {
+		return err
+	}
 	if o.StoreSocket != "" {
 		members := storeapi.Open(o.StoreSocket)
 		defer members.Close()

@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -120,6 +121,11 @@ func openBackup(cmd *cobra.Command, name, keyFile string) (*backupFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	return openWith(cmd, name, ids, keyFile)
+}
+
+// openWith is openBackup for the ids that were read from keyFile.
+func openWith(cmd *cobra.Command, name string, ids backup.Identities, keyFile string) (_ *backupFile, err error) {
 	b := &backupFile{file: io.NopCloser(cmd.InOrStdin())}
 	if name != standardStream {
 		if b.file, err = os.Open(name); err != nil {
@@ -155,12 +161,12 @@ func (b *backupFile) close() {
 
 func identities(cmd *cobra.Command, keyFile string) (backup.Identities, error) {
 	if keyFile == "" {
-		return backup.PassphraseIdentity(func() (string, error) {
+		return backup.PassphraseIdentity(sync.OnceValues(func() (string, error) {
 			if !isTerminal(cmd.InOrStdin()) {
 				return "", errors.New("it is encrypted to a passphrase; name a file with that by --key-file")
 			}
 			return askSecret(cmd, "Passphrase of the backup: ")
-		}), nil
+		})), nil
 	}
 	data, err := readKeyFile(cmd, keyFile)
 	if err != nil {

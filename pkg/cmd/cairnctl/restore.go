@@ -19,7 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/store/offline"
 )
 
-const restoreBackupLong = `Bring a cluster back from a file of "cairnctl backup", on a blank machine or on one of its servers.
+const restoreBackupLong = `Bring a cluster back from a file of "cairnctl backup", on a blank machine, one of its servers, or an agent.
 
 The command first unpacks and checks the whole backup. If that fails, nothing has changed. Then the machine reboots and takes
 the backup's state. What it had before is kept in /var/lib/cairn/replaced, and replaced volumes stay in the trash for a day at
@@ -28,23 +28,32 @@ least. If there is no room to keep them, the command refuses.
 A blank machine takes the place of the server that made the backup, with its volumes and its configuration. What the machine's
 own config files say wins, so it may have another name and address.
 
+If the servers are dead and there is no spare machine, run the command on one agent with --promote. It becomes the server, and
+keeps its name, address, images and volumes. The other agents find it by themselves. FILE may then be a folder, or be left out:
+the command takes the newest backup of a server there, or at the target of cairn.backup. See "cairnctl help dead-machine".
+
 With several servers, run the command on one of them. Then run it on each of the others with --join.
 
 FILE may be - for standard input. See "cairnctl help backup".`
 
 func restoreCommand(n node) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Bring the cluster back from a backup, and reboot", Long: restoreBackupLong,
+		Use: "restore [FILE]", Short: "Bring the cluster back from a backup, and reboot", Long: restoreBackupLong,
 		Example: "  cairnctl restore /var/tmp/monday.age\n" +
 			"  ssh root@till-1 cairnctl restore /var/tmp/monday.age --key-file - --yes < backup.key\n" +
-			"  cairnctl restore /var/tmp/monday.age --join 10.0.0.2",
-		Args: usage(cobra.ExactArgs(1)),
+			"  cairnctl restore /var/tmp/monday.age --join 10.0.0.2\n" +
+			"  cairnctl restore --promote /var/lib/usb\n" +
+			"  cairnctl restore --promote --config /var/tmp/server.yaml --key-file /var/tmp/backup.key",
+		Args: usage(cobra.MaximumNArgs(1)),
 	}
 	r := stage.Restore{Root: n.root, Init: viaDaemon{n}, Store: n.askStore, Tool: offline.Tool{Program: n.storeProgram}, Network: stage.OwnNetwork()}
-	keyFile := keyFileFlag(cmd)
+	source := restoreSource{cmd: cmd, root: n.root, keyFile: keyFileFlag(cmd)}
 	var yes, staged bool
 	flags := cmd.Flags()
 	flags.StringVar(&r.Join, "join", "", "join the server at `ADDRESS`, which was restored first")
+	flags.BoolVar(&r.Promote, "promote", false, "make this agent the server, in the place of the dead one")
+	flags.StringArrayVar(&source.configFiles, "config", nil,
+		"with --promote and without FILE: the server's config `file`, for its cairn.backup (default: this machine's configuration)")
 	flags.BoolVar(&r.VolumesOnly, "volumes-only", false, "restore only the volumes' files")
 	flags.BoolVar(&r.KeepVolumes, "keep-volumes", false, "keep the files of volumes that this machine has")
 	flags.BoolVar(&r.KeepConfig, "keep-config", false, "do not take the backup's configuration")
@@ -57,9 +66,13 @@ func restoreCommand(n node) *cobra.Command {
 			return result, fmt.Errorf("%w: %w", errNotConfirmed, usageError{err})
 		}
 		var b *backupFile
-		r.Name, r.Progress = args[0], cmd.ErrOrStderr()
+		r.Progress = cmd.ErrOrStderr()
+		defer source.close()
+		if r.Name, err = source.find(ctx, r, args); err != nil {
+			return result, err
+		}
 		r.Open = func() (_ *backup.Reader, err error) {
-			if b, err = openBackup(cmd, r.Name, *keyFile); err != nil {
+			if b, err = source.open(r.Name); err != nil {
 				return nil, err
 			}
 			return b.Reader, nil
@@ -102,14 +115,17 @@ func describeRestore(w io.Writer, h backup.Header, c stage.Choice) {
 			fmt.Fprintf(w, "- "+format+"\n", args...)
 		}
 	}
-	say(c.IsNew, "makes this machine a server of that cluster, and sets its present cluster aside")
+	say(c.Promote, "makes this agent the server in the place of %s, which must not serve again; its own name, images and volumes stay", h.Node)
+	say(c.IsNew && !c.Promote, "makes this machine a server of that cluster, and sets its present cluster aside")
 	say(c.Join != "", "sets this machine's store aside, and copies that of %s", c.Join)
 	say(c.Cluster && c.Join == "" && h.StoreBytes > 0, "takes the cluster back to that time: later changes of its objects are lost")
-	say(c.Config, "takes the configuration of %s, except where this machine has its own", h.Node)
+	say(c.Promote, "takes the tokens and the cluster's settings of %s", h.Node)
+	say(c.Config && !c.Promote, "takes the configuration of %s, except where this machine has its own", h.Node)
 	for _, v := range c.Volumes {
 		say(true, "gives the claim %s the files that it had then", v)
 	}
 	say(c.StaticPods, "replaces this machine's static pods by %s", strings.Join(h.StaticPods, ", "))
+	say(len(c.AddedPods) > 0, "adds the static pods %s", strings.Join(c.AddedPods, ", "))
 	say(c.Cluster && !c.IsNew, "keeps out the kubeconfigs, tokens and nodes that this server knows as revoked or removed")
 	say(c.Cluster && c.Join == "" && h.StoreBytes > 0, "ends the kubeconfigs that were made later")
 	say(c.Access != nil, "ends the join tokens of `cairnctl token create`")

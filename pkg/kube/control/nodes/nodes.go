@@ -77,6 +77,8 @@ type Options struct {
 	Withdraw join.Withdraw        // may be nil
 	Log      *slog.Logger
 	Now      func() time.Time // nil is time.Now
+	// Predecessors are the identities of the servers that this one has replaced by its promotion from an agent.
+	Predecessors []string
 }
 
 // Controller does the tasks of this package. Run may be called again after it returned, but not twice at a time.

@@ -91,7 +91,7 @@ func (c *Controller) succeed(ctx context.Context, node *corev1.Node, former join
 	case err != nil:
 		return err
 	case old.DeletionTimestamp.IsZero():
-		return c.replaceNode(ctx, node, old)
+		return c.replaceNode(ctx, node, old, former.Identity)
 	default:
 		return errLater // see remove
 	}
@@ -107,8 +107,11 @@ func (c *Controller) succeed(ctx context.Context, node *corev1.Node, former join
 	return nil
 }
 
-// replaceNode gives node what old has, and deletes old. It returns errAgain then.
-func (c *Controller) replaceNode(ctx context.Context, node, old *corev1.Node) error {
+// replaceNode gives node what old has, and deletes old, which had that identity. It returns errAgain then.
+func (c *Controller) replaceNode(ctx context.Context, node, old *corev1.Node, identity string) error {
+	if slices.Contains(c.o.Predecessors, identity) {
+		old.Spec.Taints = nil // they would drive away the pods that node ran as an agent
+	}
 	if err := c.awaitStoreName(ctx, old.Name); err != nil {
 		return err
 	}
