@@ -270,46 +270,22 @@ type VolumeFunc func(v Volume, name string, h *tar.Header, content io.Reader) er
 // volumes' entries to volume, unless that is nil. It succeeds only if the file is whole to its last byte, the snapshot matches its
 // hash, and the keys decrypt every Secret.
 func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c Contents, err error) {
-	seen := map[string]bool{}
-	for b.next != nil {
-		if err := ctx.Err(); err != nil {
-			return c, err
-		}
-		switch name := b.next.Name; {
-		case strings.HasPrefix(name, VolumesDir+"/"):
-			err = b.passVolume(volume, seen)
+	err = b.readRest(ctx, volume, func(name string) error {
+		switch {
 		case strings.HasPrefix(name, ManifestsDir+"/"):
 			c.Manifests++
-			err = b.save(dir)
 		case strings.HasPrefix(name, StaticDir+"/"):
 			c.Static++
-			err = b.save(dir)
 		case strings.HasPrefix(name, StaticPodsDir+"/"):
-			err = b.save(dir)
-		case name == StoreEntry && b.next.Size != b.Header.StoreBytes: // a restore has made sure of room for those
-			err = fmt.Errorf("%w: %s has %d bytes instead of %d", ErrDamaged, name, b.next.Size, b.Header.StoreBytes)
-		case name == StoreEntry:
-			err = b.save(dir)
-		default:
-			err = fmt.Errorf("%w: it has an entry %q", ErrNotBackup, name)
+		case name != StoreEntry:
+			return fmt.Errorf("%w: it has an entry %q", ErrNotBackup, name)
+		case b.next.Size != b.Header.StoreBytes: // a restore has made sure of room for those
+			return fmt.Errorf("%w: %s has %d bytes instead of %d", ErrDamaged, name, b.next.Size, b.Header.StoreBytes)
 		}
-		if err == nil {
-			err = b.advance()
-		}
-		if err != nil {
-			return c, err
-		}
-	}
-	if _, err := io.Copy(io.Discard, b.stream); err != nil { // age and zstd check their ends
+		return b.save(dir)
+	})
+	if err != nil || !b.Header.Cluster || b.Header.StoreBytes == 0 {
 		return c, err
-	}
-	for _, v := range b.Header.Volumes {
-		if !seen[v.Name] {
-			return c, fmt.Errorf("%w: the files of the claim %s are missing", ErrDamaged, v)
-		}
-	}
-	if !b.Header.Cluster || b.Header.StoreBytes == 0 {
-		return c, nil
 	}
 	keys, err := b.Keys.secretKeys()
 	if err != nil {
@@ -317,6 +293,42 @@ func (b *Reader) Unpack(ctx context.Context, dir string, volume VolumeFunc) (c C
 	}
 	err = c.checkStore(filepath.Join(dir, StoreEntry), keys)
 	return c, err
+}
+
+// UnpackVolumes reads the rest of the backup, and passes the volumes' entries to volume. It writes no file. It succeeds only if the backup is
+// whole to its last byte.
+func (b *Reader) UnpackVolumes(ctx context.Context, volume VolumeFunc) error {
+	return b.readRest(ctx, volume, func(string) error { return nil })
+}
+
+// readRest calls other with the name of each entry that is not a volume's.
+func (b *Reader) readRest(ctx context.Context, volume VolumeFunc, other func(name string) error) (err error) {
+	seen := map[string]bool{}
+	for b.next != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if strings.HasPrefix(b.next.Name, VolumesDir+"/") {
+			err = b.passVolume(volume, seen)
+		} else {
+			err = other(b.next.Name)
+		}
+		if err == nil {
+			err = b.advance()
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if _, err := io.Copy(io.Discard, b.stream); err != nil { // age and zstd check their ends
+		return err
+	}
+	for _, v := range b.Header.Volumes {
+		if !seen[v.Name] {
+			return fmt.Errorf("%w: the files of the claim %s are missing", ErrDamaged, v)
+		}
+	}
+	return nil
 }
 
 func (b *Reader) passVolume(volume VolumeFunc, seen map[string]bool) error {

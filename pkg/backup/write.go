@@ -61,7 +61,7 @@ func Write(ctx context.Context, w io.Writer, to Keys, s Source) (Summary, error)
 		return Summary{}, fmt.Errorf("encrypt the backup: %w", err)
 	}
 	debug.FreeOSMemory() // that of scrypt
-	compressed, err := zstd.NewWriter(encrypted, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window))
+	compressed, err := newCompressor(encrypted)
 	if err != nil {
 		return Summary{}, err
 	}
@@ -76,6 +76,10 @@ func Write(ctx context.Context, w io.Writer, to Keys, s Source) (Summary, error)
 		}
 	}
 	return Summary{Header: s.Header, Bytes: counted.n}, nil
+}
+
+func newCompressor(w io.Writer) (*zstd.Encoder, error) {
+	return zstd.NewWriter(w, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(window))
 }
 
 func (s Source) write(ctx context.Context, w *tar.Writer) error {

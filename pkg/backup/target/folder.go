@@ -28,6 +28,9 @@ type folder struct {
 	progress func()
 }
 
+// Folder returns the Target in a directory.
+func Folder(dir string) Target { return folder{dir: dir, progress: func() {}} }
+
 func (d folder) Put(ctx context.Context, name string, write func(io.Writer) error) error {
 	if err := os.MkdirAll(d.dir, 0o700); err != nil {
 		return err

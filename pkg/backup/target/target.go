@@ -199,6 +199,15 @@ func choose(newest []File, node, replacement string) (chosen File, others []File
 	return foreign[0], append(foreign[1:], own...), nil
 }
 
+// NewestFirst returns all in that order. Among the backups of one installation the number decides.
+func NewestFirst(all []File) (sorted []File) {
+	for rest := slices.Clone(all); len(rest) > 0; {
+		newest := NewestOfEach(rest)[0]
+		sorted, rest = append(sorted, newest), slices.DeleteFunc(rest, func(f File) bool { return f.Name == newest.Name })
+	}
+	return sorted
+}
+
 // NewestOfEach returns the newest backup of each installation, the newest first.
 func NewestOfEach(all []File) (newest []File) {
 	for _, f := range all {
