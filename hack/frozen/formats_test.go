@@ -110,6 +110,7 @@ var formats = []format{
 			{"volumes", "pkg/cluster/volumes", "List"},
 			{"claim", "pkg/cluster/volumes", "claimAttribute Claim"},
 			{"trash", "pkg/cluster/volumes", "trashName hoursName removingPrefix stampLayout"},
+			{"recovery", "pkg/cluster/volumes", "stagedPrefix"},
 			{"generation", "pkg/config/generation", "file"},
 			{"source", "pkg/config/generation", "source"},
 			{"access", "pkg/config/sources", "granted"},
@@ -159,9 +160,9 @@ var formats = []format{
 // notFormats has patterns for FOLDER.NAME of what only looks like a format, by the reason.
 var notFormats = map[string]string{
 	"the processes of one boot tell it each other, or cairnctl prints it": `
-		pkg/backup.Contents pkg/backup.Summary pkg/backup.Verified pkg/backup/schedule.failure pkg/backup/stage.Result pkg/backup/target.File
+		pkg/backup.Contents pkg/backup.Summary pkg/backup.Verified pkg/backup/recovery.* pkg/backup/schedule.failure pkg/backup/stage.Result pkg/backup/target.File
 		pkg/boot/drivers.Loss pkg/boot/firmware.Card pkg/boot/initctl.* pkg/boot/install.Disk pkg/boot/status.*
-		pkg/cluster/volumes.Answer pkg/cluster/volumes.Directory pkg/cluster/volumes.Disk pkg/cluster/volumes.Request pkg/cluster/volumes.Used
+		pkg/cluster/volumes.Answer pkg/cluster/volumes.Directory pkg/cluster/volumes.Disk pkg/cluster/volumes.Loss pkg/cluster/volumes.Request pkg/cluster/volumes.Used
 		pkg/cmd/cairnctl.* pkg/linux/childerror.Error
 		pkg/config.Recipients pkg/config.Setting.MarshalJSON pkg/config/change.Plan pkg/kube/controlapi.* pkg/linux/loadavg.Load pkg/linux/socketapi.*
 		pkg/machine/machineapi.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored

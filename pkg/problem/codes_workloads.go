@@ -24,7 +24,10 @@ var (
 	VolumeMisplaced = define("VolumeMisplaced", Error, Volumes, "The machine has the directory of a volume that is bound to another node.",
 		"Move the volume, or remove the directory.")
 	VolumeNodeGone = define("VolumeNodeGone", Error, Volumes, "A volume is on a node that does not exist any more.",
-		"Let the machine with its disk join, or run `cairnctl volumes create-empty`.")
+		"Let the machine with its disk join, or run `cairnctl volumes recover`.")
+	VolumeSuperseded = define("VolumeSuperseded", Warning, Volumes,
+		"A volume was recovered on another machine while this one was away. The trash keeps its files here, which may be newer.",
+		"Restore them under another name, or run `cairnctl volumes remove`.")
 	VolumeOverCapacity = define("VolumeOverCapacity", Warning, Volumes,
 		"A volume uses more than its claim asked for. While its disk has less than 10% free, this is an error.",
 		"Delete files in it, or raise the capacity of its PersistentVolume.")
@@ -67,8 +70,8 @@ var (
 		"See `kubectl describe pvc`.")
 	PodRejected = define("PodRejected", Error, Workloads, "A kubelet has rejected or evicted a pod, and its workload lacks it.",
 		"See `kubectl describe pod`.")
-	PodOnDeadNode = define("PodOnDeadNode", Error, Workloads, "A pod is on a node that is not Ready, and no other pod serves in its place.",
-		"Switch the machine on.")
+	PodOnDeadNode = define("PodOnDeadNode", Error, Workloads, "A pod or its volume is on a node that is not Ready, and no other pod serves in its place.",
+		"Switch the machine on, or run `cairnctl volumes recover`.")
 	PodNotRunning = define("PodNotRunning", Error, Workloads, "The API calls a pod ready, but its machine runs none of its containers.",
 		"See `cairnctl logs node`.")
 	ImageMissing = define("ImageMissing", Error, Workloads, "A node lacks the image of a container, and cannot pull it.",

@@ -36,6 +36,8 @@ type Directory struct {
 	Path      string    `json:"path"`
 	Deleted   time.Time `json:"deleted,omitzero"`
 	HoursLeft int       `json:"hours_left,omitempty"` // in the trash, while the disk has room
+	// Superseded says that it is in the trash because its volume was recovered on another machine. It stays there.
+	Superseded bool `json:"superseded,omitempty"`
 }
 
 // ClaimName returns NAMESPACE/CLAIM.
@@ -80,7 +82,9 @@ func (l List) Scan() (all []Directory, err error) {
 		for _, e := range t.entries {
 			if e.volume() != "" {
 				d := e.describe()
-				d.HoursLeft = max(KeepHours-(t.hours-e.hours), 0)
+				if !d.Superseded {
+					d.HoursLeft = max(KeepHours-(t.hours-e.hours), 0)
+				}
 				all = append(all, d)
 			}
 		}
@@ -192,6 +196,10 @@ type Claim struct {
 	Retain      bool              `json:"retain,omitempty"` // its volume's reclaim policy
 	Labels      map[string]string `json:"labels,omitempty"`
 	Annotations map[string]string `json:"annotations,omitempty"`
+	// Recovery is the RecoveryAnnotation that its volume had when it last was on this disk.
+	Recovery string `json:"recovery,omitempty"`
+	// Superseded says that a later recovery has sent the directory to the trash.
+	Superseded bool `json:"superseded,omitempty"`
 }
 
 // claimAttribute is the extended attribute of a volume's directory that has its Claim. It follows the directory into the trash and to

@@ -38,3 +38,14 @@ func TestFrozenClaim(t *testing.T) {
 	}
 	frozen.Same(t, sample, got)
 }
+
+func TestFrozenSupersededClaim(t *testing.T) {
+	const sample = "data/2.7/claim-superseded.json"
+	dir := smallDisk(t)
+	must(t, unix.Setxattr(dir, "trusted.cairn.claim", frozen.Read(t, sample), 0))
+	got, ok := ReadClaim(dir)
+	if !ok || got.Recovery != "5f3a09c1" || !got.Superseded {
+		t.Errorf("ReadClaim = %+v, %v; want a claim of the recovery 5f3a09c1 that is superseded", got, ok)
+	}
+	frozen.Same(t, sample, got)
+}

@@ -12,7 +12,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-// Problem keeps the pods of a claim from starting.
+// Problem is what is wrong with a volume. Most keep the pods of a claim from starting.
 type Problem struct {
 	Code   problem.Code
 	Text   string // names the claim
@@ -29,6 +29,15 @@ func (l List) Problems() []Problem {
 	for _, v := range l.Volumes {
 		if p, found := l.problemOf(v, dirs); found {
 			all = append(all, p)
+		}
+	}
+	for _, d := range dirs {
+		if d.Superseded {
+			all = append(all, Problem{
+				problem.VolumeSuperseded,
+				fmt.Sprintf("%s was recovered from a backup on another machine; the trash keeps the files that it had here, which may be newer", d.ClaimName()),
+				fmt.Sprintf("To read them, run `cairnctl volumes restore %s --claim %s-old`. To delete them, run `cairnctl volumes remove %[1]s`.", d.ID, d.ClaimName()),
+			})
 		}
 	}
 	for _, claim := range l.Waiting {
@@ -67,10 +76,14 @@ func (l List) problemOf(v Volume, dirs []Directory) (p Problem, found bool) {
 	}
 	p.Code = problem.VolumeNodeGone
 	p.Text = fmt.Sprintf("the volume %s is on the node %s, which does not exist any more", v.ClaimName(), v.Node)
-	p.Advice = fmt.Sprintf("Let the machine with its disk join. If the disk is lost, run `cairnctl volumes create-empty %s`.", v.ClaimName())
-	if !v.MadeByProvisioner() {
-		p.Advice = fmt.Sprintf("Let the machine with its disk join. If the disk is lost, run `kubectl delete pvc -n %s %s`.", v.Namespace, v.Claim)
+	remedy := fmt.Sprintf("run `cairnctl volumes create-empty %s`", v.ClaimName())
+	switch {
+	case !v.MadeByProvisioner():
+		remedy = fmt.Sprintf("run `kubectl delete pvc -n %s %s`", v.Namespace, v.Claim)
+	case v.Backup:
+		remedy = v.RecoverAdvice(v.Node) + ". To start without its files, " + remedy
 	}
+	p.Advice = "Let the machine with its disk join. If the disk is lost, " + remedy + "."
 	return p, true
 }
 
@@ -111,7 +124,7 @@ func (l List) missing(v Volume, dirs []Directory) (p Problem, found bool) {
 	case len(l.Dirs) > 0 && !sameFile(filepath.Dir(v.Path), l.Dirs[0]):
 		p.Advice = fmt.Sprintf("Mount the disk with %s. If the disk is lost, run %s.", filepath.Dir(v.Path), createEmpty)
 	case v.Backup:
-		p.Advice = fmt.Sprintf("Restore a backup that has it, as `cairnctl help backup` says. To start without its files, run %s.", createEmpty)
+		p.Advice = fmt.Sprintf("To get its files back, %s. To start without them, run %s.", v.RecoverAdvice(v.ClaimName()), createEmpty)
 	default:
 		p.Advice = fmt.Sprintf("To start without its files, run %s.", createEmpty)
 	}

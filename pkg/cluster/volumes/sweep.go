@@ -69,7 +69,7 @@ func (s *Sweeper) sweep(ctx context.Context, dir string, hourPassed bool) (probl
 	for _, path := range t.removing {
 		err = errors.Join(err, os.RemoveAll(path))
 	}
-	if len(t.entries) == 0 {
+	if t.entries = slices.DeleteFunc(t.entries, entry.superseded); len(t.entries) == 0 {
 		return nil, err
 	}
 	if hourPassed {

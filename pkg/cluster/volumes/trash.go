@@ -163,7 +163,14 @@ func (e entry) remove() error {
 func (e entry) describe() Directory {
 	d := describe(filepath.Join(e.path, e.volume()))
 	d.ID, d.State, d.Deleted = e.id, Deleted, e.deleted
+	d.Superseded = e.superseded()
 	return d
+}
+
+// superseded reports whether only the owner may remove the entry: see Directory.Supersede.
+func (e entry) superseded() bool {
+	record, _ := ReadClaim(filepath.Join(e.path, e.volume()))
+	return record.Superseded
 }
 
 // volume returns the name of the entry's directory. It is "" after a power cut in Discard.

@@ -15,6 +15,9 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
+// serverKubeconfig is the administrator's kubeconfig on a server.
+const serverKubeconfig = "/etc/cairn/kubeconfig"
+
 // askControl returns what ask gets from this server's control plane.
 func askControl[T any](ctx context.Context, n node, ask func(*controlapi.Client, context.Context) (T, error)) (T, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)

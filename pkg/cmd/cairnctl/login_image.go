@@ -17,7 +17,7 @@ func login(path, context string) (remote.Client, error) {
 	if context != "" {
 		return remote.Client{}, usageError{errors.New("on a Cairn machine --context does not work; choose the context with `kubectl config use-context`")}
 	}
-	client, err := kubeclient.Load(cmp.Or(path, os.Getenv("KUBECONFIG"), "/etc/cairn/kubeconfig"))
+	client, err := kubeclient.Load(cmp.Or(path, os.Getenv("KUBECONFIG"), serverKubeconfig))
 	if err != nil {
 		return remote.Client{}, fmt.Errorf("%w; use --node on a server or on a workstation", err)
 	}

@@ -146,6 +146,7 @@ func TestRemoteLine(t *testing.T) {
 		"--node a config check a.yaml b.yaml":               "one file, not a.yaml and b.yaml",
 		"--node a machines approve CODE --config k.yaml":    "{a  } [machines approve CODE --config=-] < k.yaml > ",
 		"--node a restore /var/tmp/b.age -i key --yes":      "{a  } [restore /var/tmp/b.age --key-file=- --yes] < key > ",
+		"--node a volumes recover b -i key --yes":           "{a  } [volumes recover b --key-file=- --yes] < key > ",
 		"--node a restore - --yes":                          "{a  } [restore - --yes] < - > ",
 		"--node a restore - --key-file key":                 "one file",
 		"--node a backup --output-file b.age -R recipients": "{a  } [backup --recipients-file=- --output-file=-] < recipients > b.age",

@@ -104,6 +104,7 @@ func (c commandLine) wantsJSON() bool {
 // inputFlags name files that a command reads, by the command.
 var inputFlags = map[string][][]string{
 	"machines approve": {{"--config"}},
+	"volumes recover":  {{"--key-file", "-i"}, {"--config"}},
 	"restore":          {{"--key-file", "-i"}, {"--config"}},
 	"backup":           {{"--key-file", "-i"}, {"--passphrase-file"}, {"--recipients-file", "-R"}, {"--config"}},
 }

@@ -59,9 +59,7 @@ func (s *restoreSource) newest(ctx context.Context, r stage.Restore, c *config.C
 	} else if err != nil {
 		return "", err
 	}
-	if passphrase := c.Cairn.Backup.Passphrase; passphrase != "" && *s.keyFile == "" {
-		s.ids = backup.PassphraseIdentity(func() (string, error) { return passphrase, nil })
-	} else if s.ids, err = identities(s.cmd, *s.keyFile); err != nil {
+	if s.ids, err = identitiesFor(s.cmd, c, *s.keyFile); err != nil {
 		return "", err
 	}
 	f, err := r.Newest(ctx, t, s.ids)
@@ -73,6 +71,14 @@ func (s *restoreSource) newest(ctx context.Context, r stage.Restore, c *config.C
 		return filepath.Join(folder, f.Name), nil
 	}
 	return s.download(ctx, t, f)
+}
+
+// identitiesFor returns the key of the backups that c sends: that in keyFile, or the passphrase of c, or one that the owner types.
+func identitiesFor(cmd *cobra.Command, c *config.Config, keyFile string) (backup.Identities, error) {
+	if passphrase := c.Cairn.Backup.Passphrase; passphrase != "" && keyFile == "" {
+		return backup.PassphraseIdentity(func() (string, error) { return passphrase, nil }), nil
+	}
+	return identities(cmd, keyFile)
 }
 
 func (s *restoreSource) download(ctx context.Context, t target.Target, f target.File) (path string, err error) {

@@ -26,7 +26,8 @@ The list comes from the disks, so it needs no cluster. DIR lists one directory, 
 
 States:
   bound      a claim has it
-  deleted    it is in the trash, for 7 days; for one day if its room ends a shortage of the disk
+  deleted    it is in the trash, for 7 days; for one day if its room ends a shortage of the disk;
+             one that a recovery has superseded stays until you remove it
   orphaned   no PersistentVolume names it; it stays until you remove it
   released   its PersistentVolume has no claim
   elsewhere  its PersistentVolume is bound to another node
@@ -58,11 +59,12 @@ type volumeReport struct {
 
 func volumesCommand(n node) *cobra.Command {
 	cmd := show(&cobra.Command{
-		Use: "volumes [DIR]", Short: "List this machine's volumes, and bring deleted ones back", Long: volumesLong,
+		Use: "volumes [DIR]", Short: "List this machine's volumes, and bring deleted or lost ones back", Long: volumesLong,
 		Example: "  cairnctl volumes\n  cairnctl volumes /var/mnt/ssd/volumes --output json",
 		Args:    usage(cobra.MaximumNArgs(1)),
 	}, n.reportVolumes, printVolumes)
-	cmd.AddCommand(restoreVolumeCommand(n), removeVolumeCommand(n), createEmptyCommand(n), moveVolumeCommand(n))
+	cmd.AddCommand(restoreVolumeCommand(n), removeVolumeCommand(n), createEmptyCommand(n), moveVolumeCommand(n), recoverVolumesCommand(n),
+		receiveVolumesCommand(n))
 	return cmd
 }
 
@@ -240,7 +242,9 @@ func printVolumes(w io.Writer, r volumeReport) error {
 	fmt.Fprintln(t, "NAMESPACE\tCLAIM\tUSED\tID\tSTATE")
 	for _, v := range r.Volumes {
 		state := string(v.State)
-		if v.State == volumes.Deleted {
+		if v.Superseded {
+			state += fmt.Sprintf(" %s, superseded and kept", v.Deleted.Format("2006-01-02 15:04"))
+		} else if v.State == volumes.Deleted {
 			state += fmt.Sprintf(" %s, %s left", v.Deleted.Format("2006-01-02 15:04"), status.Seconds(v.HoursLeft*3600).Rough())
 		}
 		table.Printf(t, "%s\t%s\t%s\t%s\t%s\n", v.Namespace, v.Claim, mebibytes(v.UsedBytes), v.ID, state)

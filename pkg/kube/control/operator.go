@@ -94,6 +94,16 @@ func (op *operator) routes() http.Handler {
 		}
 		return nil, storage.Move(r.Context(), op.client, request.Namespace, request.Claim, request.Node)
 	})
+	handle("GET /v1/volumes/losses", func(r *http.Request) (any, error) {
+		return storage.Losses(r.Context(), op.client, r.FormValue("ref"), r.FormValue("to"), op.options.Node)
+	})
+	handle("POST /v1/volumes/rebind", func(r *http.Request) (any, error) {
+		var request controlapi.RebindRequest
+		if err := decode(r, &request); err != nil {
+			return nil, err
+		}
+		return nil, storage.Rebind(r.Context(), op.client, request.Loss, request.ID)
+	})
 	handle("POST /v1/kubeconfig", func(r *http.Request) (any, error) {
 		var request controlapi.KubeconfigRequest
 		if err := decode(r, &request); err != nil {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	"github.com/cairn-os/cairn/pkg/linux/socketapi"
 )
 
@@ -85,6 +86,17 @@ func (c *Client) RemoveMachine(ctx context.Context, name string) error {
 // MoveVolume binds the volume of a claim to another node. It copies no files.
 func (c *Client) MoveVolume(ctx context.Context, r MoveRequest) error {
 	return c.api.Do(ctx, http.MethodPost, "/v1/volumes/move", r, nil)
+}
+
+// Losses returns what a recovery of a node or a claim brings back. to is the node that is to get it, or "".
+func (c *Client) Losses(ctx context.Context, ref, to string) ([]volumes.Loss, error) {
+	var all []volumes.Loss
+	return all, c.api.Do(ctx, http.MethodGet, "/v1/volumes/losses?"+url.Values{"ref": {ref}, "to": {to}}.Encode(), nil, &all)
+}
+
+// Rebind completes the recovery of a Loss.
+func (c *Client) Rebind(ctx context.Context, r RebindRequest) error {
+	return c.api.Do(ctx, http.MethodPost, "/v1/volumes/rebind", r, nil)
 }
 
 // Certificates lists the certificates of the server.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
 	"github.com/cairn-os/cairn/pkg/cluster/enroll"
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
 	storeadmin "github.com/cairn-os/cairn/pkg/store/storeapi"
 )
 
@@ -66,6 +67,12 @@ type MoveRequest struct {
 	Namespace string `json:"namespace"`
 	Claim     string `json:"claim"`
 	Node      string `json:"node"`
+}
+
+// RebindRequest asks to bind the volumes of a Loss to the node where the recovery with that ID has unpacked them.
+type RebindRequest struct {
+	Loss volumes.Loss `json:"loss"`
+	ID   string       `json:"id"`
 }
 
 // Cluster is the state of the cluster as one server sees it. A part that the server could not find out is empty, and Problems says why.

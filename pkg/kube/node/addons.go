@@ -63,7 +63,7 @@ func (n *node) runPolicies(ctx context.Context) error {
 func (n *node) storageOptions() storage.Options {
 	return storage.Options{
 		Client: n.client, Node: n.Name, Server: n.Role == membership.Server,
-		Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, Log: n.log, Problems: n.Problems,
+		Dir: volumes.Dir, ListPath: volumes.ListPath, Socket: volumes.Socket, StagingLock: volumes.StagingLock, Log: n.log, Problems: n.Problems,
 	}
 }
 

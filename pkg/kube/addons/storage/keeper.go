@@ -44,8 +44,10 @@ type Options struct {
 	Dir      string
 	ListPath string
 	Socket   string
-	Log      *slog.Logger
-	Problems *problem.Board // may be nil
+	// StagingLock is volumes.StagingLock, except in tests.
+	StagingLock string
+	Log         *slog.Logger
+	Problems    *problem.Board // may be nil
 }
 
 // Keeper looks after the volumes of one node.
@@ -105,6 +107,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	parts.Go(func() { k.serve(ctx, l) })
 	parts.Go(func() { k.watchCapacity(ctx) })
 	for {
+		k.followRecoveries()
 		k.save()
 		k.recordClaims()
 		if !changed.Wait(ctx, recheck) || retry.Pause(ctx, settle) != nil {
@@ -206,6 +209,7 @@ func (k *Keeper) recordClaims() {
 			continue
 		}
 		record := recordOf(claim)
+		record.Recovery = recoveryOf(pv)
 		record.Retain = pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 		if err := volumes.WriteClaim(v.Path, record); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			k.Log.Debug("claim not recorded at its directory", "claim", v.ClaimName(), "error", err) // not all file systems can

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -113,8 +114,11 @@ func change(ctx context.Context, client kubernetes.Interface, name string, edit 
 	if isLocalPath(v) && createsItsDirectory(v) {
 		v.Spec.HostPath.Type = ptr.To(corev1.HostPathDirectory)
 	}
-	if equality.Semantic.DeepEqual(v.Spec, old.Spec) {
-		return nil
+	switch {
+	case !equality.Semantic.DeepEqual(v.Spec, old.Spec):
+		err = recreate.Volume(ctx, client, v)
+	case !maps.Equal(v.Annotations, old.Annotations):
+		_, err = client.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{})
 	}
-	return recreate.Volume(ctx, client, v)
+	return err
 }

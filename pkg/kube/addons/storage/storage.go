@@ -6,7 +6,8 @@
 //
 //	provisioner, keeper, requests   in the process node: new and released volumes, the volumes.List, and what cairnctl asks for
 //	capacity                        in the process node: volumes that use more than their claims asked for
-//	controller, move                on a server: what a node has no right to do
+//	recovered                       in the process node: the directories of volumes that come back from a backup
+//	controller, move, losses        on a server: what a node has no right to do
 package storage
 
 import (
