@@ -58,7 +58,7 @@ func TestNativeStatus(t *testing.T) {
 	})
 	t.Run("the database's machine dies", func(t *testing.T) {
 		f.kill("status-till")
-		showsProblem(t, hub, problem.PodOnDeadNode, "^Pod default/db-", "status-till")
+		showsProblem(t, hub, problem.PodOnDeadNode, "^Pod default/db-", "`cairnctl volumes recover status-till`")
 		showsProblem(t, hub, problem.WorkloadDown, "^Deployment default/db")
 		showsProblem(t, hub, problem.NodeDown, "^Node status-till")
 	})

@@ -10,6 +10,7 @@ import (
 	"k8s.io/component-helpers/storage/volume"
 
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/kube/addons/storage"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -54,4 +55,25 @@ func (u unboundClaims) blocks(pod *corev1.Pod, now time.Time) (problem.Problem, 
 		}
 	}
 	return problem.Problem{}, false
+}
+
+// stranded returns the problem of a pod whose volume is on another machine that is off or gone, or false. The pod may be there too, or
+// wait for a node.
+func (v view) stranded(pod *corev1.Pod) (problem.Problem, bool) {
+	var lost volumes.Volume
+	for _, one := range v.volumes {
+		isLost := one.Node != v.own && !isReady(v.nodes[one.Node])
+		if isLost && storage.Uses(pod, one) && !lost.Backup {
+			lost = one
+		}
+	}
+	if lost.Node == "" || hasEnded(pod) {
+		return problem.Problem{}, false
+	}
+	node, state, remedy := v.nodes[lost.Node], "is not Ready", "Switch %s on. If it is gone for good, %s."
+	if node == nil {
+		state, remedy = "does not exist any more", "Let %s join again. If it is gone for good, %s."
+	}
+	p := problem.PodOnDeadNode.New(podName(pod), "its volume %s is on the node %s, which %s", lost.ClaimName(), lost.Node, state)
+	return p.WithRemedy(remedy, lost.Node, lost.RecoverAdvice(lost.Node)).From(readiness(node).LastTransitionTime.Time), true
 }

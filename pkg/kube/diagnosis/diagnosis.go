@@ -17,6 +17,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/kube/addons/storage"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -32,7 +34,8 @@ type view struct {
 	pods     []corev1.Pod
 	warnings map[types.UID]corev1.Event // the newest Warning of each object
 	claims   unboundClaims
-	running  map[string]bool // see runningPods
+	volumes  []volumes.Volume // that can be recovered
+	running  map[string]bool  // see runningPods
 	// controllers are the workloads of the kinds that Kubernetes has, by their UID. A Deployment is also under those of its ReplicaSets.
 	controllers map[types.UID]*workload
 }
@@ -45,12 +48,13 @@ func Cluster(ctx context.Context, client kubernetes.Interface, own string) probl
 	nodes, nodesErr := core.Nodes().List(ctx, cached)
 	events, eventsErr := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "type=Warning"})
 	claims, claimsErr := core.PersistentVolumeClaims("").List(ctx, cached)
+	bound, volumesErr := core.PersistentVolumes().List(ctx, cached)
 	controllers, controllersErr := listControllers(ctx, client)
-	if err := cmp.Or(podsErr, nodesErr, eventsErr, claimsErr, controllersErr); err != nil {
+	if err := cmp.Or(podsErr, nodesErr, eventsErr, claimsErr, volumesErr, controllersErr); err != nil {
 		return Failed("pods", err)
 	}
 	v := view{now: time.Now(), own: own, nodes: byName(nodes.Items), pods: pods.Items, warnings: latest(events.Items), running: running, controllers: controllers}
-	v.claims = findUnbound(claims.Items, v.warnings)
+	v.claims, v.volumes = findUnbound(claims.Items, v.warnings), storage.Recoverable(bound.Items, claims.Items)
 	var found problem.List
 	for _, n := range nodes.Items {
 		found = append(found, v.ofNode(&n)...)

@@ -101,9 +101,12 @@ func (v view) whyStuck(pod *corev1.Pod) (problem.Problem, bool) {
 // whyLost says how a workload that lacks pods has lost one. While others serve, a dead node is not its problem.
 func (v view) whyLost(w *workload, pod *corev1.Pod, serving int) (problem.Problem, bool) {
 	node := pod.Spec.NodeName
+	stranded, isStranded := v.stranded(pod)
 	switch {
 	case hasEnded(pod):
 		return rejection(pod), isRejected(pod) && (v.now.Sub(lastChange(pod)) < startTime || !slices.ContainsFunc(w.pods, isLive))
+	case serving == 0 && isStranded:
+		return stranded, true
 	case serving > 0 || node == v.own || !v.isOnDeadNode(pod):
 		return problem.Problem{}, false
 	}
@@ -111,11 +114,8 @@ func (v view) whyLost(w *workload, pod *corev1.Pod, serving int) (problem.Proble
 		return problem.PodOnDeadNode.New(podName(pod), "its node %s does not exist", node).
 			WithRemedy("Kubernetes deletes the pod in a minute. If its spec has a nodeName, correct that."), true
 	}
-	remedy := fmt.Sprintf("Switch %[1]s on. If it is gone for good, run `kubectl delete node %[1]s`", node)
-	if slices.ContainsFunc(pod.Spec.Volumes, func(v corev1.Volume) bool { return v.PersistentVolumeClaim != nil }) {
-		remedy += "; the status then says how to replace its local volumes"
-	}
-	return problem.PodOnDeadNode.New(podName(pod), "its node %s is not Ready", node).WithRemedy("%s.", remedy).
+	return problem.PodOnDeadNode.New(podName(pod), "its node %s is not Ready", node).
+		WithRemedy("Switch %[1]s on. If it is gone for good, run `kubectl delete node %[1]s`.", node).
 		From(readiness(v.nodes[node]).LastTransitionTime.Time), true
 }
 
@@ -172,6 +172,11 @@ func (v view) shortage(w *workload, serving int, hasCause bool) problem.Problem 
 	p := code.New(w.String(), "%d of %d pods are ready", serving, w.wanted)
 	if w.kind == "Pod" {
 		p.Text = "it is not ready"
+	}
+	for _, pod := range w.pods {
+		if stranded, found := v.stranded(pod); found && w.kind == "StatefulSet" { // an operator has its own way to replace a pod
+			return p.WithRemedy("%s", stranded.Remedy).From(since)
+		}
 	}
 	return p.WithRemedy("%s", Describe(strings.ToLower(w.kind), w.namespace, w.name)).From(since)
 }
