@@ -83,6 +83,9 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 		return Result{}, unchanged(err)
 	}
 	stager, err := r.prepare(ctx, b, m)
+	if err == nil {
+		err = r.checkQuorum(ctx, stager.Choice)
+	}
 	if err != nil {
 		return Result{}, unchanged(err)
 	}
@@ -95,6 +98,9 @@ func (r Restore) Stage(ctx context.Context) (Result, error) {
 	plan, err := stager.Run(ctx, b)
 	if err != nil {
 		return Result{}, unchanged(fmt.Errorf("%s: %w", r.Name, err))
+	}
+	if err := r.checkQuorum(ctx, c); err != nil { // a server may have died meanwhile
+		return Result{}, unchanged(errors.Join(err, plan.Remove(r.Root)))
 	}
 	if c.endsOwnStore() {
 		if err := r.removeOthers(ctx); err != nil {
