@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -71,6 +72,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	o.Extension, o.Controllers = extension, append(o.Controllers, extension.Controllers()...)
 	if c.VirtualIP != "" {
 		o.SANs = append(o.SANs, c.VirtualIP)
+		o.VirtualIP, _ = netip.ParseAddr(c.VirtualIP) // config has checked it
 	}
 	o.Status, o.Problems = d.status, d.problems
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})

@@ -36,7 +36,7 @@ func kubeconfigCommand(n node) *cobra.Command {
 	cmd.Flags().StringVar(&r.User, "user", "", "name of the user, for role bindings and the audit log")
 	cmd.Flags().StringArrayVar(&r.Groups, "group", nil, "group of the user; may be repeated")
 	cmd.Flags().DurationVar(&r.TTL, "ttl", 24*time.Hour, "how long the certificate is valid, at most 8760h")
-	cmd.Flags().StringVar(&r.Server, "server", "", "`URL` of the API; empty: this server's address")
+	cmd.Flags().StringVar(&r.Server, "server", "", "`URL` of the API; empty: the virtual IP or this server, and a context for each server")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch {
 		case r.User == "":

@@ -4,6 +4,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -13,8 +14,8 @@ import (
 )
 
 // login reads a kubeconfig with a client certificate, by default the server's own. client-go would make the image larger.
-func login(path, context string) (remote.Client, error) {
-	if context != "" {
+func login(_ context.Context, path, kubeContext string) (remote.Client, error) {
+	if kubeContext != "" {
 		return remote.Client{}, usageError{errors.New("on a Cairn machine --context does not work; choose the context with `kubectl config use-context`")}
 	}
 	client, err := kubeclient.Load(cmp.Or(path, os.Getenv("KUBECONFIG"), serverKubeconfig))

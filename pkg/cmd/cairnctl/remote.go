@@ -53,7 +53,7 @@ func (d *destination) run(ctx context.Context, std streams, line commandLine) in
 		defer f.Close()
 		std.in, std.errs = f, renamer{std.errs, file}
 	}
-	client, err := login(d.kubeconfig, d.context)
+	client, err := login(ctx, d.kubeconfig, d.context)
 	if err != nil {
 		return report(std.errs, err)
 	}

@@ -210,7 +210,7 @@ func (o ownCluster) Send(ctx context.Context, name string, excerpt io.Reader, id
 
 // runOnOther runs cairnctl on another machine, with this server's kubeconfig. If that fails, the error has its message.
 func runOnOther(ctx context.Context, name string, in io.Reader, args ...string) error {
-	client, err := login(serverKubeconfig, "")
+	client, err := login(ctx, serverKubeconfig, "")
 	if err != nil {
 		return err
 	}

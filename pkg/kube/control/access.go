@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"os"
 	"slices"
@@ -67,8 +68,7 @@ func (op *operator) revokeKubeconfigs(r *http.Request) (any, error) {
 
 // kubeconfig makes a client configuration with a new certificate. It records that first, so that each one can be revoked.
 func (op *operator) kubeconfig(ctx context.Context, r controlapi.KubeconfigRequest) (yamlText, error) {
-	server, err := op.checkAccess(r)
-	if err != nil {
+	if err := op.checkAccess(r); err != nil {
 		return nil, err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -104,35 +104,60 @@ func (op *operator) kubeconfig(ctx context.Context, r controlapi.KubeconfigReque
 		log = op.log.Warn // RBAC does not limit this one
 	}
 	log("kubeconfig issued", "id", record.ID, "user", r.User, "groups", r.Groups, "life", r.TTL)
-	return kubeconfig.Embedded{Server: server, User: r.User, CA: ca, Cert: certificate, Key: keyPEM}.Bytes()
+	file := kubeconfig.Embedded{Server: r.Server, User: r.User, CA: ca, Cert: certificate, Key: keyPEM}
+	if r.Server == "" {
+		file.Server, file.Others = op.serverURLs()
+	}
+	return file.Bytes()
 }
 
-// checkAccess checks the request, and returns the URL of the server. It refuses the identities of the cluster's own parts: nobody could tell
-// a person with such a certificate from them.
-func (op *operator) checkAccess(r controlapi.KubeconfigRequest) (server string, err error) {
+// serverURLs returns the URL that a kubeconfig uses first: the virtual IP's, or else this server's. If that is not the only one, it also
+// returns the URL of each server by its name. The addresses are from the servers' records, which no agent can write.
+func (op *operator) serverURLs() (first string, each map[string]string) {
+	o := op.options
+	own := o.addresses[0]
+	each = map[string]string{o.Node: serverURL(own, o.Port)}
+	for _, node := range op.nodes.names() {
+		if addresses := op.nodes.addresses(node); node != o.Node && op.nodes.isServer(node) && len(addresses) > 0 {
+			sameFamily := slices.IndexFunc(addresses, func(a netip.Addr) bool { return a.Is4() == own.Is4() })
+			each[node] = serverURL(addresses[max(sameFamily, 0)], o.Port)
+		}
+	}
+	switch {
+	case o.VirtualIP.IsValid():
+		return serverURL(o.VirtualIP, o.Port), each
+	case len(each) == 1:
+		return each[o.Node], nil
+	}
+	return each[o.Node], each
+}
+
+// checkAccess checks the request. It refuses the identities of the cluster's own parts: nobody could tell a person with such a certificate
+// from them.
+func (op *operator) checkAccess(r controlapi.KubeconfigRequest) error {
 	bad := func(format string, args ...any) error { return refuse(http.StatusBadRequest, format, args...) }
 	switch {
 	case r.User == "" || len(r.User) > 64 || !table.Plain(r.User):
-		return "", bad("a user name has 1 to 64 characters, and no control characters")
+		return bad("a user name has 1 to 64 characters, and no control characters")
 	case reservedName(r.User):
-		return "", bad("user %q: such names belong to the cluster's own parts", r.User)
+		return bad("user %q: such names belong to the cluster's own parts", r.User)
 	case r.TTL < time.Minute || r.TTL > longestAccess:
-		return "", bad("a certificate can live from 1m to %s, not %s", longestAccess, r.TTL)
+		return bad("a certificate can live from 1m to %s, not %s", longestAccess, r.TTL)
 	}
 	for _, g := range r.Groups {
 		if g == "" || len(g) > 64 || !table.Plain(g) {
-			return "", bad("a group's name has 1 to 64 characters, and no control characters")
+			return bad("a group's name has 1 to 64 characters, and no control characters")
 		}
 		if reservedName(g) && g != mastersGroup {
-			return "", bad("group %q: such groups belong to the cluster's own parts; %s may do everything", g, adminsGroup)
+			return bad("group %q: such groups belong to the cluster's own parts; %s may do everything", g, adminsGroup)
 		}
 	}
 	if r.Server == "" {
-		return serverURL(op.options.addresses[0], op.options.Port), nil
+		return nil
 	}
 	u, err := url.Parse(r.Server)
 	if err != nil || u.Scheme != "https" || u.Host == "" {
-		return "", bad("server %q: must be a URL such as %s", r.Server, serverURL(op.options.addresses[0], op.options.Port))
+		return bad("server %q: must be a URL such as %s", r.Server, serverURL(op.options.addresses[0], op.options.Port))
 	}
-	return r.Server, nil
+	return nil
 }

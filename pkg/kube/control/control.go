@@ -332,7 +332,7 @@ func (p *plane) startClients(ctx context.Context) {
 func (p *plane) operator() *operator {
 	o := p.options
 	view := &clusterView{node: o.Node, port: o.Port, tls: o.tls(), client: p.client, config: p.config, leader: p.leadership.leader, store: o.ownStore(), now: time.Now}
-	op := &operator{options: o, cluster: view, machines: p.machines, client: p.operatorClient, log: p.log}
+	op := &operator{options: o, cluster: view, machines: p.machines, nodes: p.nodes, client: p.operatorClient, log: p.log}
 	view.rotation, view.extension = op.rotators().look, o.Extension
 	return op
 }

@@ -36,6 +36,7 @@ type operator struct {
 	client   kubernetes.Interface
 	cluster  *clusterView
 	machines *machines.Registry
+	nodes    *nodeBook
 	log      *slog.Logger
 }
 

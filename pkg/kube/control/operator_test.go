@@ -18,7 +18,7 @@ import (
 )
 
 func TestAccessRefused(t *testing.T) {
-	op := &operator{options: cas(t), client: fake.NewClientset(), log: slog.New(slog.DiscardHandler)}
+	op := &operator{options: cas(t), client: fake.NewClientset(), nodes: newNodeBook(nil, nil), log: slog.New(slog.DiscardHandler)}
 	good := controlapi.KubeconfigRequest{User: "ann", Groups: []string{"auditors"}, TTL: time.Hour}
 	for _, tt := range []struct {
 		name   string

@@ -39,6 +39,7 @@ type Options struct {
 	Interface  string        // whose addresses to use where NodeIPs has none; "": any
 	NodeIPs    []netip.Addr  // the machine's addresses to use, at most one per family; empty: the one of the default route
 	SANs       []string      // further names and addresses of the apiserver
+	VirtualIP  netip.Addr    // the leading server has it; not valid: there is none
 	Life       time.Duration // of leaf certificates; 0: see pki.Options
 	ClockFloor time.Time     // see pki.Options
 

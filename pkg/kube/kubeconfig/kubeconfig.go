@@ -18,7 +18,7 @@ import (
 // Admin is the path of the configuration for a server's administrator.
 const Admin = "/etc/cairn/kubeconfig"
 
-// name is the name of the only cluster and the only context in a file.
+// name is the name of the current context in a file, and of its cluster.
 const name = "cairn"
 
 // Client says who connects to which server. Files are PEM. A pair file has a certificate and its key.
@@ -52,9 +52,11 @@ func (c Client) WriteEmbedded(path string) error {
 		&api.AuthInfo{ClientCertificateData: certs, ClientKeyData: key})
 }
 
-// Embedded is a configuration that needs no files. All but Server and User is PEM.
+// Embedded is a configuration that needs no files. CA, Cert and Key are PEM.
 type Embedded struct {
 	Server string // URL
+	// Others has URLs by the names of servers. Each gets the context cairn-NAME.
+	Others map[string]string
 	User   string // what the user is called in the file; the certificate says who it is
 	CA     []byte
 	Cert   []byte
@@ -73,15 +75,23 @@ func (e Embedded) Bytes() ([]byte, error) {
 	if _, err := tls.X509KeyPair(e.Cert, e.Key); err != nil {
 		return nil, fmt.Errorf("kubeconfig of %s: %w", e.User, err)
 	}
-	return encode(e.User, &api.Cluster{Server: e.Server, CertificateAuthorityData: e.CA},
-		&api.AuthInfo{ClientCertificateData: e.Cert, ClientKeyData: e.Key})
+	clusters := map[string]*api.Cluster{name: {Server: e.Server, CertificateAuthorityData: e.CA}}
+	for server, address := range e.Others {
+		clusters[name+"-"+server] = &api.Cluster{Server: address, CertificateAuthorityData: e.CA}
+	}
+	return encode(e.User, clusters, &api.AuthInfo{ClientCertificateData: e.Cert, ClientKeyData: e.Key})
 }
 
-func encode(who string, cluster *api.Cluster, user *api.AuthInfo) ([]byte, error) {
+// encode gives each cluster a context of its name.
+func encode(who string, clusters map[string]*api.Cluster, user *api.AuthInfo) ([]byte, error) {
+	contexts := map[string]*api.Context{}
+	for cluster := range clusters {
+		contexts[cluster] = &api.Context{Cluster: cluster, AuthInfo: who}
+	}
 	data, err := clientcmd.Write(api.Config{
-		Clusters:       map[string]*api.Cluster{name: cluster},
+		Clusters:       clusters,
 		AuthInfos:      map[string]*api.AuthInfo{who: user},
-		Contexts:       map[string]*api.Context{name: {Cluster: name, AuthInfo: who}},
+		Contexts:       contexts,
 		CurrentContext: name,
 	})
 	if err != nil {
@@ -91,7 +101,7 @@ func encode(who string, cluster *api.Cluster, user *api.AuthInfo) ([]byte, error
 }
 
 func (c Client) write(path string, cluster *api.Cluster, user *api.AuthInfo) error {
-	data, err := encode(c.User, cluster, user)
+	data, err := encode(c.User, map[string]*api.Cluster{name: cluster}, user)
 	if err != nil {
 		return err
 	}
