@@ -57,7 +57,7 @@ func TestNativeRecoverVolumes(t *testing.T) {
 	does(t, three, "cairnctl backup send")
 	doesInPod(t, one, "db-0", "echo tuesday > /data/sales; sync")
 	damaged := strings.TrimSuffix(strings.Fields(does(t, three, "cairnctl backup send"))[1], ",")
-	does(t, three, "truncate -s -10 /var/lib/nas/"+damaged)
+	does(t, three, "cd /var/lib/nas; truncate -s $(($(wc -c < "+damaged+") - 10)) "+damaged)
 	for _, name := range []string{"rec-1", "rec-2", "rec-till"} {
 		labelShop(t, one, name)
 	}
