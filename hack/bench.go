@@ -124,8 +124,8 @@ type benchClusterOptions struct {
 func benchClusterCommand() *cobra.Command {
 	var o benchClusterOptions
 	cmd := &cobra.Command{
-		Use:   "cluster [size|vm|kernels|shop|addons|single|cuts|cluster]...",
-		Short: "Measure machines and clusters beside vanilla Kubernetes: two and a half hours (needs root)",
+		Use:   "cluster [size|vm|kernels|shop|addons|single|cuts|cluster|offline|ingress]...",
+		Short: "Measure machines and clusters beside vanilla Kubernetes: three hours (needs root)",
 		Long: "Measure machines and clusters beside vanilla Kubernetes of the same version, from the same modules: etcd, containerd\n" +
 			"and Kubernetes' own programs with kubeadm's flags. Both run as machines in namespaces of this one. Power-on to Ready,\n" +
 			"what idle machines use, pods started and deleted, and the API's latency meanwhile.\n\n" +
@@ -136,7 +136,9 @@ func benchClusterCommand() *cobra.Command {
 			"  addons     the memory of each add-on\n" +
 			"  single     a single server beside vanilla\n" +
 			"  cuts       from power-on after a cut to an application's first answer, with one server and with three\n" +
-			"  cluster    three servers and an agent beside vanilla",
+			"  cluster    three servers and an agent beside vanilla\n" +
+			"  offline    from power-on of two tills whose only server is destroyed to their first sale\n" +
+			"  ingress    from the death of one of three servers, with Traefik, to steady answers of an Ingress (needs micromamba or traefik)",
 		Example:   "  ./build.sh bench cluster\n  ./build.sh bench cluster --quick\n  ./build.sh bench cluster size vm --idle 1h",
 		Args:      cobra.OnlyValidArgs,
 		ValidArgs: clusterbench.Parts,

@@ -70,13 +70,13 @@ func (b Budget) kept(cairn, ratio float64) bool {
 // Figure is one measured value.
 type Figure struct {
 	Name, Unit  string
-	Cairn, Peer float64 // NaN: was not measured
+	Cairn, Peer float64 // NaN: was not measured; +Inf: a time whose end never came
 	Budget      Budget
 }
 
 // Ratio is Cairn's figure in peers' ones; NaN without a peer.
 func (f Figure) Ratio() float64 {
-	if f.Peer == 0 {
+	if f.Peer == 0 || math.IsInf(f.Peer, 1) || math.IsInf(f.Cairn, 1) {
 		return math.NaN()
 	}
 	return f.Cairn / f.Peer
@@ -85,24 +85,29 @@ func (f Figure) Ratio() float64 {
 // OK says whether the budget, if there is one, is kept.
 func (f Figure) OK() bool { return f.Budget.kept(f.Cairn, f.Ratio()) }
 
-// MarshalJSON implements json.Marshaler. What was not measured is null.
+// MarshalJSON implements json.Marshaler. What was not measured is null, and a time without an end is "never".
 func (f Figure) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
-		Name   string   `json:"name"`
-		Unit   string   `json:"unit"`
-		Cairn  *float64 `json:"cairn"`
-		Peer   *float64 `json:"peer"`
-		Ratio  *float64 `json:"ratio"`
-		Budget Budget   `json:"budget"`
-		OK     bool     `json:"ok"`
+		Name   string `json:"name"`
+		Unit   string `json:"unit"`
+		Cairn  any    `json:"cairn"`
+		Peer   any    `json:"peer"`
+		Ratio  any    `json:"ratio"`
+		Budget Budget `json:"budget"`
+		OK     bool   `json:"ok"`
 	}{f.Name, f.Unit, number(f.Cairn), number(f.Peer), number(f.Ratio()), f.Budget, f.OK()})
 }
 
-func number(x float64) *float64 {
-	if math.IsNaN(x) || math.IsInf(x, 0) {
+const never = "never"
+
+func number(x float64) any {
+	switch {
+	case math.IsInf(x, 1):
+		return never
+	case math.IsNaN(x) || math.IsInf(x, -1):
 		return nil
 	}
-	return &x
+	return x
 }
 
 // Report is the outcome of a benchmark.
@@ -156,7 +161,9 @@ func (r *Report) Print(w io.Writer) error {
 // digits writes three significant digits, and all of those before the point.
 func digits(x float64) string {
 	switch a := math.Abs(x); {
-	case math.IsNaN(x) || math.IsInf(x, 0):
+	case math.IsInf(x, 1):
+		return never
+	case math.IsNaN(x) || math.IsInf(x, -1):
 		return "-"
 	case a >= 100:
 		return fmt.Sprintf("%.0f", x)

@@ -36,6 +36,7 @@ func TestReport(t *testing.T) {
 	r := Report{Peer: "etcd", Notes: []string{"one"}, Figures: []Figure{
 		{Name: "writes", Unit: "1/s", Cairn: 50, Peer: 100, Budget: AtLeastPeer(1)},
 		{Name: "idle", Unit: "s", Cairn: 3, Peer: math.NaN()},
+		{Name: "back", Unit: "s", Cairn: 9, Peer: math.Inf(1), Budget: AtMost(45)},
 	}}
 	path := filepath.Join(t.TempDir(), "new", "r.json")
 	if err := r.Write(path); err != nil {
@@ -54,6 +55,7 @@ func TestReport(t *testing.T) {
 	for i, want := range []map[string]any{
 		{"name": "writes", "unit": "1/s", "cairn": 50.0, "peer": 100.0, "ratio": 0.5, "budget": "≥ 1x", "ok": false},
 		{"name": "idle", "unit": "s", "cairn": 3.0, "peer": nil, "ratio": nil, "budget": "", "ok": true},
+		{"name": "back", "cairn": 9.0, "peer": "never", "ratio": nil, "ok": true},
 	} {
 		for key, value := range want {
 			if have, present := got.Figures[i][key]; !present || have != value {
@@ -65,7 +67,7 @@ func TestReport(t *testing.T) {
 	if err := r.Print(&table); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"MISSED", "0.50", "note: one", "budgets missed: 1"} {
+	for _, want := range []string{"MISSED", "0.50", "never", "note: one", "budgets missed: 1"} {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("no %q in the table:\n%s", want, table.String())
 		}

@@ -106,17 +106,24 @@ func (c *cluster) cutPower(ctx context.Context) error {
 func (m *machine) awaitAnswer(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()
-	url := "http://" + netip.AddrPortFrom(m.address.Addr(), m.kind.applicationPort()).String()
-	// The kernel would repeat a lost SYN only after a second.
-	dialer := &net.Dialer{Timeout: 100 * time.Millisecond}
-	client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: time.Second}
 	return m.wait(ctx, "the application answers", func(context.Context) (bool, error) {
-		answer, err := client.Get(url)
-		if err != nil {
-			return false, err
-		}
-		defer answer.Body.Close()
-		page, err := io.ReadAll(answer.Body)
-		return strings.Contains(string(page), runner.HelloText), err
+		err := m.fetchPage(100 * time.Millisecond) // the kernel would repeat a lost SYN only after a second
+		return err == nil, err
 	})
+}
+
+// fetchPage asks m once for the application's page, on a new connection. It waits for that as long as connect, and a second in all.
+func (m *machine) fetchPage(connect time.Duration) error {
+	dialer := &net.Dialer{Timeout: connect}
+	client := &http.Client{Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true}, Timeout: time.Second}
+	answer, err := client.Get("http://" + netip.AddrPortFrom(m.address.Addr(), m.kind.applicationPort()).String())
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	page, err := io.ReadAll(answer.Body)
+	if err == nil && !strings.Contains(string(page), runner.HelloText) {
+		return fmt.Errorf("%s answers %s with another page", m.name, answer.Status)
+	}
+	return err
 }

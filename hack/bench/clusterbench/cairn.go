@@ -64,10 +64,12 @@ func (k *cairn) cloudConfig(m *machine) string {
 // attend has nothing to do: that is the point.
 func (*cairn) attend(context.Context, *machine) error { return nil }
 
+func (*cairn) routePods(context.Context, *cluster) error { return nil }
+
 // access waits for the administrator's kubeconfig on the machine.
 func (*cairn) access(ctx context.Context, m *machine) (config *rest.Config, err error) {
 	err = m.wait(ctx, "the machine has made its kubeconfig", func(context.Context) (bool, error) {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/root%s", m.power.pid, kubeconfig.Admin))
+		text, err := os.ReadFile(m.path(kubeconfig.Admin))
 		if err != nil {
 			return false, err
 		}

@@ -1,5 +1,5 @@
 // Package clusterbench measures machines and clusters of Cairn beside vanilla Kubernetes: start, memory, disk writes,
-// pods and the API's latency.
+// pods, the API's latency, and outages.
 //
 // Vanilla has the same version of Kubernetes from the same module, and etcd, containerd and the rest as the separate
 // programs that their projects build, with the flags that kubeadm gives them.
@@ -10,5 +10,5 @@
 //
 // Vanilla gets every advantage. It has no pod network beyond its own node (two lines of CNI configuration) and no
 // CoreDNS, its certificates exist before it starts, and each program starts at the moment when the one that it needs
-// answers.
+// answers. For the outages, its nodes get routes to each other's pods.
 package clusterbench

@@ -137,10 +137,14 @@ func (k *vanilla) spec(m *machine) peernode.Spec {
 			supervise.Service{Name: "kube-apiserver", Argv: k.apiserver(m), After: []string{"etcd"}},
 		)
 	}
+	var afterAPI []string
+	if m.role == server || k.servers[0].power != nil { // else the kubelet starts at once, to show what it does without a server
+		afterAPI = []string{"api"}
+		s.Services = append(s.Services, supervise.Service{Name: "api", Argv: peernode.Await(k.serverOf(m) + "/readyz"), Oneshot: true, ReadyTimeout: -1})
+	}
 	s.Services = append(s.Services,
-		supervise.Service{Name: "api", Argv: peernode.Await(k.serverOf(m) + "/readyz"), Oneshot: true, ReadyTimeout: -1},
-		supervise.Service{Name: "kubelet", Argv: kubelet(m), After: []string{"api", "containerd"}, MainOnly: true},
-		supervise.Service{Name: "kube-proxy", Argv: kubeProxy(m), After: []string{"api"}},
+		supervise.Service{Name: "kubelet", Argv: kubelet(m), After: append([]string{"containerd"}, afterAPI...), MainOnly: true},
+		supervise.Service{Name: "kube-proxy", Argv: kubeProxy(m), After: afterAPI},
 	)
 	if m.role == server {
 		s.Services = append(s.Services,

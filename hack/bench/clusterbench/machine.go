@@ -29,6 +29,9 @@ const (
 	agent  role = "agent"
 )
 
+// bakedImages is the folder of a tree whose archives of container images a machine imports.
+const bakedImages = "usr/share/cairn/images"
+
 // kind is a system under measurement: Cairn or vanilla Kubernetes.
 type kind interface {
 	name() string
@@ -40,6 +43,8 @@ type kind interface {
 	// attend does by hand what the machine's owner would until the first pod
 	// can run, and returns when that is done or ctx ends.
 	attend(ctx context.Context, m *machine) error
+	// routePods lets the pods of those machines that are on reach the pods of the others.
+	routePods(ctx context.Context, c *cluster) error
 	// access returns how the API is reached, once the machine tells.
 	access(ctx context.Context, m *machine) (*rest.Config, error)
 	// process names a process by its command line; "" is for one that does not
@@ -76,6 +81,9 @@ type machine struct {
 
 func (m *machine) tree() string  { return filepath.Join(m.dir, "tree") }
 func (m *machine) state() string { return filepath.Join(m.dir, "state") }
+
+// path returns where this machine finds a file of m, which is on.
+func (m *machine) path(file string) string { return fmt.Sprintf("/proc/%d/root%s", m.power.pid, file) }
 
 // gateway is the bridge.
 func (m *machine) gateway() netip.Addr { return m.address.Masked().Addr().Next() }

@@ -61,6 +61,14 @@ func (o owner) write(files map[string]string) error {
 	return nil
 }
 
+// apply applies a manifest.
+func (o owner) apply(ctx context.Context, manifest string) error {
+	if err := o.write(map[string]string{"manifest.yaml": manifest}); err != nil {
+		return err
+	}
+	return o.run(ctx, "kubectl apply --filename=manifest.yaml")
+}
+
 // useOnce does what makes an API server build its large caches: it applies an object, reads a schema and installs a chart. It starts no pod.
 func (o owner) useOnce(ctx context.Context) error {
 	if err := o.write(map[string]string{

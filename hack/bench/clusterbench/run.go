@@ -30,15 +30,18 @@ type Plan struct {
 }
 
 // Parts are what can be measured: the image's size, a server in QEMU, that server beside one with the small kernel, a
-// shop's server, the memory of each add-on, and beside vanilla Kubernetes a single server, power cuts and a cluster.
-var Parts = []string{"size", "vm", "kernels", "shop", "addons", "single", "cuts", "cluster"}
+// shop's server, the memory of each add-on, and beside vanilla Kubernetes a single server, power cuts, a cluster, and two outages.
+var Parts = []string{"size", "vm", "kernels", "shop", "addons", "single", "cuts", "cluster", "offline", "ingress"}
 
 // NeedsPeer reports whether vanilla Kubernetes takes part.
-func (p Plan) NeedsPeer() bool {
-	return slices.Contains(p.Parts, "single") || slices.Contains(p.Parts, "cuts") || slices.Contains(p.Parts, "cluster")
+func (p Plan) NeedsPeer() bool { return p.has("single", "cuts", "cluster", "offline", "ingress") }
+
+// has reports whether the plan has one of the parts.
+func (p Plan) has(parts ...string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return slices.Contains(p.Parts, part) })
 }
 
-// Full takes about two and a half hours.
+// Full takes about three hours.
 var Full = Plan{Starts: 3, Settle: time.Minute, Rest: 10 * time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
 
 // Quick takes about three minutes.
@@ -57,6 +60,9 @@ const (
 	perPodMB       = 6   // a pod's shim and pause
 	halfOfEtcd     = 0.5 // of what etcd writes
 	writtenMB      = 147 // by a single server in a day
+
+	offlineAim = 45 * time.Second // from power-on without a server to a sale
+	ingressAim = 15 * time.Second // from a server's death to steady answers
 
 	// These are shares of vanilla's figures.
 	firstStartGoal = 0.7
@@ -96,7 +102,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	r := &run{Options: o}
 	// The socket of containerd is reached through a path that must stay short.
 	r.Dir = filepath.Join(o.Dir, "cluster")
-	if err := os.RemoveAll(r.Dir); err != nil {
+	if err := errors.Join(os.RemoveAll(r.Dir), os.MkdirAll(r.Dir, 0o755)); err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(r.Dir)) }()
@@ -109,7 +115,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	finish := bench.Begin(ctx, peer)
 	parts := map[string]func(context.Context) error{
 		"size": r.sizes, "vm": r.wholeMachine, "kernels": r.kernels, "addons": r.addonMemory, "single": r.single, "cluster": r.three,
-		"shop": r.shop, "cuts": r.cuts,
+		"shop": r.shop, "cuts": r.cuts, "offline": r.offline, "ingress": r.ingress,
 	}
 	for _, name := range o.Plan.Parts {
 		if err := r.part(ctx, name, parts[name]); err != nil {
@@ -118,7 +124,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	}
 	report = finish()
 	report.Figures, report.Notes = r.figures, r.notes
-	if !o.Plan.NeedsPeer() {
+	if !o.Plan.has("single", "cuts", "cluster") {
 		return report, nil
 	}
 	report.Notes = append(r.notes,
@@ -152,9 +158,13 @@ func (r *run) part(ctx context.Context, name string, of func(context.Context) er
 	return of(ctx)
 }
 
+func (r *run) kinds() pair[kind] {
+	return pair[kind]{&cairn{built: r.Built}, &vanilla{built: r.Built, upstream: r.Upstream}}
+}
+
 // both makes a cluster of each kind, alike.
 func (r *run) both(ctx context.Context, label string, first byte, roles ...role) (both pair[*cluster], err error) {
-	for i, k := range []kind{&cairn{built: r.Built}, &vanilla{built: r.Built, upstream: r.Upstream}} {
+	for i, k := range r.kinds() {
 		r.step.Update("install " + k.name())
 		if both[i], err = newCluster(ctx, k, r.Dir, label, r.Built.Tree, first+byte(i*len(roles)), roles...); err != nil {
 			return both, err

@@ -10,13 +10,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"net/netip"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/containerd/containerd/v2/client"
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
@@ -213,7 +218,7 @@ func (k *vanilla) attend(ctx context.Context, m *machine) error {
 
 func (k *vanilla) importImages(ctx context.Context, m *machine) error {
 	var c *client.Client
-	socket := fmt.Sprintf("/proc/%d/root%s", m.power.pid, containerdSocket)
+	socket := m.path(containerdSocket)
 	err := m.wait(ctx, "containerd serves", func(ctx context.Context) (bool, error) {
 		if _, err := os.Stat(socket); err != nil {
 			return false, err
@@ -231,7 +236,11 @@ func (k *vanilla) importImages(ctx context.Context, m *machine) error {
 		return err
 	}
 	defer c.Close()
-	for _, archive := range []string{filepath.Join(m.tree(), "usr/share/cairn/images/pause.tar"), k.built.Hello} {
+	baked, err := filepath.Glob(filepath.Join(m.tree(), bakedImages, "*.tar"))
+	if err != nil {
+		return err
+	}
+	for _, archive := range append(baked, k.built.Hello) {
 		f, err := os.Open(archive)
 		if err != nil {
 			return err
@@ -263,7 +272,7 @@ func (k *vanilla) connectPods(ctx context.Context, m *machine) error {
 	if err != nil {
 		return err
 	}
-	file := fmt.Sprintf("/proc/%d/root%s", m.power.pid, cniFile)
+	file := m.path(cniFile)
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
@@ -272,6 +281,43 @@ func (k *vanilla) connectPods(ctx context.Context, m *machine) error {
 		return err
 	}
 	return os.Rename(file+".new", file)
+}
+
+// routePods adds the routes that a pod network such as flannel's host-gw would.
+func (*vanilla) routePods(ctx context.Context, c *cluster) error {
+	ctx, cancel := context.WithTimeout(ctx, startLimit)
+	defer cancel()
+	on := slices.DeleteFunc(slices.Clone(c.machines), func(m *machine) bool { return m.power == nil })
+	for _, m := range on {
+		if err := m.wait(ctx, "the machine takes routes", func(context.Context) (bool, error) {
+			err := addRoutes(m, on)
+			return err == nil, err
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addRoutes gives m a route to the pods of each other machine.
+func addRoutes(m *machine, all []*machine) error {
+	space, err := netns.GetFromPid(m.power.pid)
+	if err != nil {
+		return err
+	}
+	defer space.Close()
+	handle, err := netlink.NewHandleAt(space, unix.NETLINK_ROUTE)
+	if err != nil {
+		return err
+	}
+	defer handle.Close()
+	for _, other := range all {
+		if other != m {
+			pods := &net.IPNet{IP: other.podNet.Addr().AsSlice(), Mask: net.CIDRMask(other.podNet.Bits(), 32)}
+			err = errors.Join(err, handle.RouteReplace(&netlink.Route{Dst: pods, Gw: other.address.Addr().AsSlice()}))
+		}
+	}
+	return err
 }
 
 func (k *vanilla) access(_ context.Context, m *machine) (*rest.Config, error) {
