@@ -245,13 +245,17 @@ func (k *vanilla) importImages(ctx context.Context, m *machine) error {
 		if err != nil {
 			return err
 		}
-		_, err = airgap.Containerd{Client: c}.Import(ctx, f)
+		images := airgap.Containerd{Client: c}
+		names, err := images.Import(ctx, f)
+		for _, name := range names { // as Cairn does: on a full disk, the kubelet would remove an image that no registry has
+			_, pinErr := images.Pin(ctx, name, true)
+			err = errors.Join(err, pinErr)
+		}
 		if err := errors.Join(err, f.Close()); err != nil {
 			return fmt.Errorf("%s: import %s: %w", m.name, archive, err)
 		}
 	}
-	_, err = airgap.Containerd{Client: c}.Pin(ctx, pauseImage, true)
-	return err
+	return nil
 }
 
 // connectPods writes the node's CNI configuration, as the DaemonSet of a pod
