@@ -191,6 +191,14 @@ func (m *machine) notified(now time.Duration) ([]action, error) {
 	}
 }
 
+// extended handles EXTEND_TIMEOUT_USEC= of the main process. It only moves the time by which that must be ready.
+func (m *machine) extended(until time.Duration) ([]action, error) {
+	if m.state == Starting && m.deadline != 0 {
+		m.deadline = max(m.deadline, until)
+	}
+	return nil, nil
+}
+
 // alive handles WATCHDOG=1 of the main process.
 func (m *machine) alive(now time.Duration) ([]action, error) {
 	m.heard = now

@@ -245,6 +245,9 @@ func (s *Supervisor) notified(u *unit, msg notify.Message) {
 	if msg.Ready && u.m.svc.Notify {
 		s.do(u, u.m.notified)
 	}
+	if msg.Extend > 0 {
+		s.do(u, func(now time.Duration) ([]action, error) { return u.m.extended(now + msg.Extend) })
+	}
 	if msg.Watchdog {
 		s.do(u, u.m.alive)
 	}

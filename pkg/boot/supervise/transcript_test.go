@@ -129,6 +129,8 @@ func feed(t *testing.T, m *machine, now time.Duration, event string) ([]action, 
 		return m.said(now, arg), nil
 	case "alive":
 		return m.alive(now)
+	case "extends":
+		return m.extended(now + time.Duration(atoi(t, arg))*time.Second)
 	case "waits":
 		return m.waits(now)
 	case "starves": // the turns of a loop that finds the process runnable, until one has a result

@@ -3,7 +3,9 @@ package notify
 import (
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -15,9 +17,10 @@ type Message struct {
 	Ready     bool
 	Stopping  bool
 	Watchdog  bool
-	Status    string // free text for people; control characters are removed
-	HasStatus bool   // there was a STATUS=, perhaps an empty one
-	PID       int    // of the sender, from the kernel; 0 if parsed without a socket
+	Status    string        // free text for people; control characters are removed
+	HasStatus bool          // there was a STATUS=, perhaps an empty one
+	Extend    time.Duration // EXTEND_TIMEOUT_USEC=; 0: there was none
+	PID       int           // of the sender, from the kernel; 0 if parsed without a socket
 }
 
 // ErrMalformed is wrapped by the errors of Parse.
@@ -34,6 +37,11 @@ const maxStatus = 256
 func Status(text string) string {
 	message := "STATUS=" + strings.Join(strings.Fields(text), " ")
 	return strings.ToValidUTF8(message[:min(len(message), maxDatagram)], "")
+}
+
+// ExtendTimeout returns the notification by which a process that is not ready asks for at least that much time from now.
+func ExtendTimeout(by time.Duration) string {
+	return fmt.Sprint("EXTEND_TIMEOUT_USEC=", by.Microseconds())
 }
 
 // GiveUp tells the supervisor, if there is one, why this process is about to end. The caller prints the error too.
@@ -66,6 +74,12 @@ func Parse(data []byte) (Message, error) {
 			m.Stopping = m.Stopping || value == "1"
 		case "WATCHDOG":
 			m.Watchdog = m.Watchdog || value == "1"
+		case "EXTEND_TIMEOUT_USEC":
+			usec, err := strconv.ParseUint(value, 10, 48) // up to eight years
+			if err != nil {
+				return Message{}, fmt.Errorf("%w: %.40q is no time in microseconds", ErrMalformed, line)
+			}
+			m.Extend = time.Duration(usec) * time.Microsecond
 		case "STATUS":
 			m.Status, m.HasStatus = printable(value), true
 		}

@@ -26,6 +26,8 @@ func TestParse(t *testing.T) {
 		{in: "WATCHDOG=1\nMAINPID=12\nFDSTORE=1", want: Message{Watchdog: true}},
 		{in: "STATUS=\x1b[31mred\x07", want: Message{Status: "[31mred", HasStatus: true}},
 		{in: "STATUS=" + strings.Repeat("é", 200), want: Message{Status: strings.Repeat("é", 128), HasStatus: true}},
+		{in: ExtendTimeout(30 * time.Minute), want: Message{Extend: 30 * time.Minute}},
+		{in: "EXTEND_TIMEOUT_USEC=-1", bad: true},
 		{in: "", bad: true},
 		{in: "READY", bad: true},
 		{in: "=1", bad: true},
