@@ -112,6 +112,9 @@ func (n *node) runKubelet(ctx context.Context) error {
 	case <-n.offline.Offline():
 	case <-time.After(patience(&server.KubeletConfiguration)):
 	}
+	if err := dropFutureContainers(ctx, server.ContainerRuntimeEndpoint); err != nil {
+		n.log.Warn("containers that are younger than the clock not removed", "error", err)
+	}
 	legacyregistry.RawMustRegister(n.exporter())
 	if err := n.endPodsAtShutdown(ctx, &server.KubeletConfiguration); err != nil {
 		return err
