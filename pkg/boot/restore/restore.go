@@ -28,6 +28,8 @@ const (
 	ReplacedDir = layout.StateDir + "/replaced"
 
 	planFile = Dir + "/plan.json"
+	// offlineRecord is offline.FileName. It has the pods that the machine starts while its control plane does not answer.
+	offlineRecord = "offline.json.gz"
 )
 
 // Plan says what a restore replaces.
@@ -90,6 +92,11 @@ func (p Plan) PlaceFiles(root string) error {
 		staged, place := filepath.Join(root, Dir, path), filepath.Join(root, layout.StateDir, path)
 		if !exists(staged) {
 			continue
+		}
+		if filepath.Join(layout.StateDir, path) == layout.StoreDir { // pods of a later time must not start on the restored volumes
+			if err := atomicfile.Remove(filepath.Join(root, layout.NodeDir, offlineRecord)); err != nil {
+				return err
+			}
 		}
 		if exists(place) {
 			if err := move(place, filepath.Join(root, p.Replaced(), path)); err != nil {

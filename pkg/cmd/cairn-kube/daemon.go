@@ -214,6 +214,13 @@ func (d *daemon) status(message string) {
 	}
 }
 
+// extendTimeout asks init to wait that much longer for this process to be ready.
+func (d *daemon) extendTimeout(by time.Duration) {
+	if err := d.notify(notify.ExtendTimeout(by)); err != nil {
+		d.log.Warn("extend the time to become ready", "error", err)
+	}
+}
+
 // notifier takes the notification socket out of the environment and returns what sends a message to it. The
 // components would report their own readiness, each as if it were the whole process.
 func notifier() (func(message string) error, error) {

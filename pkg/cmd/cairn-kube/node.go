@@ -42,7 +42,7 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	if m.Role == membership.Server && cfg.Cairn.Datastore.Kind() == config.Own {
 		o.StoreSocket = storeapi.Socket
 	}
-	o.ClockFloor, o.Problems = d.floor, d.problems
+	o.ClockFloor, o.Problems, o.ExtendTimeout = d.floor, d.problems, d.extendTimeout
 	_, inClear := os.Stat(sources.Unlocked)
 	o.Record = recordOf(cfg.Cairn.Cluster.OfflineStart, m.Role, inClear == nil)
 	return o

@@ -60,6 +60,13 @@ func (n *node) runPolicies(ctx context.Context) error {
 	return parts.Wait()
 }
 
+// awaitPolicies returns when pods may start. If the add-on is off, a record cannot say whether there are policies.
+func (n *node) awaitPolicies(ctx context.Context) {
+	if on, err := enabled.Get(ctx, n.network); err != nil || on.Has(enabled.NetworkPolicy) {
+		n.policies.Await(ctx)
+	}
+}
+
 func (n *node) storageOptions() storage.Options {
 	return storage.Options{
 		Client: n.client, Node: n.Name, Server: n.Role == membership.Server,

@@ -124,7 +124,7 @@ func (n *node) runKubelet(ctx context.Context) error {
 		return fmt.Errorf("dependencies: %w", err)
 	}
 	if serverReady(n.balancer) || n.startedOffline() {
-		n.policies.Await(ctx)
+		n.awaitPolicies(ctx)
 		awaitNames(ctx, n.log, n.network, n.Settings)
 	}
 	return kubelet.Run(ctx, server, deps, feature.DefaultFeatureGate)

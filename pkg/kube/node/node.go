@@ -78,6 +78,8 @@ type Options struct {
 
 	ClockFloor time.Time      // see pki.Options
 	Problems   *problem.Board // may be nil
+
+	ExtendTimeout func(time.Duration) // gives the node so much more time to become ready
 }
 
 // DefaultOptions returns the options for the node of a server.
@@ -184,6 +186,7 @@ func (n *node) parts(ready func() error) map[string]func(context.Context) error 
 		"addons":       n.afterServer(n.runAddons),
 		"policies":     n.afterAnswer(n.runPolicies),
 		"offline":      n.offline.Run,
+		"timeout":      n.postponeReadiness,
 		"address":      n.keepAddress,
 		"tokens":       n.keepTokens,
 		"trash":        n.sweepTrash,

@@ -125,6 +125,19 @@ func (f Files) save(r record) error {
 	return update(f.Disk, f.kept(r))
 }
 
+// leave deletes the copy in memory before the kubelet follows a server. The pods may differ from it then, so a restart must not return to it.
+func (f Files) leave() error {
+	return errors.Join(atomicfile.Remove(f.memory()), os.WriteFile(f.serverMark(), nil, 0o600))
+}
+
+// hadServer reports whether the kubelet has followed a server in this boot.
+func (f Files) hadServer() bool {
+	_, err := os.Stat(f.serverMark())
+	return err == nil
+}
+
+func (f Files) serverMark() string { return filepath.Join(f.RunDir, "offline-had-server") }
+
 func (f Files) forget() error {
 	return errors.Join(atomicfile.Remove(f.memory()), atomicfile.Remove(f.Disk))
 }

@@ -1,15 +1,19 @@
 package offline
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/util/cert"
 
+	"github.com/cairn-os/cairn/pkg/boot/restore"
 	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 func newCA(t *testing.T) []byte {
@@ -74,12 +78,24 @@ func TestRecordAtBoot(t *testing.T) {
 	}
 }
 
+func TestRestoredClusterHasNoRecord(t *testing.T) {
+	for replaced, stays := range map[string]bool{layout.StoreDir: false, layout.StaticPodDir: true} {
+		root, path := t.TempDir(), strings.TrimPrefix(replaced, layout.StateDir+"/")
+		file := filepath.Join(root, layout.NodeDir, FileName)
+		must(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), till.write(file), os.MkdirAll(filepath.Join(root, restore.Dir, path), 0o700)))
+		must(t, restore.Plan{Ready: true, Paths: []string{path}}.PlaceFiles(root))
+		if _, err := readRecord(file); (err == nil) != stays {
+			t.Errorf("after a restore of %s, reading the record: %v; want it to stay: %v", path, err, stays)
+		}
+	}
+}
+
 func TestRestartUsesOnlyMemory(t *testing.T) {
 	f, r := savedFiles(t, newCA(t))
 	f.Keep = KeepNoSecrets
 	started(f, false)
 	must(t, f.save(r))
-	if k := started(f, false); !k.HasRecord() || !hasSecret(*k.first) {
+	if k := started(f, false); !k.HasRecord() || !hasSecret(k.last) {
 		t.Error("a process that restarts has forgotten the Secret")
 	}
 	must(t, os.Remove(f.memory())) // as after a handover

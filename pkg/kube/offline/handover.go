@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
@@ -57,6 +58,22 @@ func (k *Keeper) endReplaced(ctx context.Context, r record, show func(record)) {
 			return !errors.Is(err, fs.ErrNotExist)
 		})
 	})
+}
+
+// withOwnAddresses returns r in which the node has the given addresses. A router may have given it others than it had.
+func withOwnAddresses(r record, own []netip.Addr) record {
+	all := decoded[corev1.Node](r, query{Resource: nodes})
+	i := slices.IndexFunc(all, func(n *corev1.Node) bool { return n.Name == r.Node })
+	if i < 0 || len(own) == 0 {
+		return r
+	}
+	var now []corev1.NodeAddress
+	for _, a := range own {
+		now = append(now, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: a.String()})
+	}
+	others := slices.DeleteFunc(all[i].Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP })
+	all[i].Status.Addresses = append(now, others...)
+	return with(r, query{Resource: nodes}, all)
 }
 
 // hasLastingVolume reports whether a successor of p would find the same files. Of StatefulSets, only such pods start without a server.

@@ -18,7 +18,6 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/kube/changes"
 	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
-	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -40,6 +39,9 @@ type Options struct {
 	Client   kubernetes.Interface // never asks a stand-in
 	PodsDir  string               // where the kubelet has a directory for each pod
 	Patience time.Duration        // for a server at the start
+	// Addresses are those that the kubelet will report, one of each family; nil: unknown. AwaitAddresses waits until a server has them.
+	Addresses      []netip.Addr
+	AwaitAddresses func(context.Context) error
 
 	Admitted    <-chan struct{} // closed when a server has first accepted the node
 	ServerReady func() bool     // by the balancer's checks
@@ -54,8 +56,8 @@ type Options struct {
 // Keeper keeps the record of one node, and stands in for its servers.
 type Keeper struct {
 	Options
-	first   *record       // what there was at the start; nil: nothing
-	offline chan struct{} // see Offline
+	hasRecord bool          // at the start
+	offline   chan struct{} // see Offline
 
 	mu       sync.Mutex // guards what follows
 	recorder recorder
@@ -71,15 +73,15 @@ func New(o Options) *Keeper {
 	if err := k.boot(); err != nil {
 		k.Log.Warn("offline record", "error", err)
 	}
-	if k.first = k.latest(); k.first != nil {
-		k.last = *k.first
+	if r := k.latest(); r != nil {
+		k.hasRecord, k.last = true, *r
 		k.reserve(k.last)
 	}
 	return k
 }
 
 // HasRecord reports whether the node can start without a server.
-func (k *Keeper) HasRecord() bool { return k.first != nil }
+func (k *Keeper) HasRecord() bool { return k.hasRecord }
 
 // Offline is closed when the node starts without a server.
 func (k *Keeper) Offline() <-chan struct{} { return k.offline }
@@ -118,22 +120,24 @@ func (k *Keeper) reserve(r record) {
 // Run works until ctx ends. It returns an error if a stand-in cannot listen.
 func (k *Keeper) Run(ctx context.Context) error {
 	patience := time.After(k.Patience)
-	if k.first == nil {
+	if !k.hasRecord {
 		patience = nil
 	}
 	select {
 	case <-ctx.Done():
 	case <-k.Admitted:
 	case <-patience:
-		if err := k.startOffline(ctx, *k.first); err != nil {
+		k.mu.Lock()
+		first := k.last
+		k.mu.Unlock()
+		if err := k.startOffline(ctx, withOwnAddresses(first, k.Addresses)); err != nil {
 			return err
 		}
 	}
 	if ctx.Err() != nil {
 		return nil
 	}
-	// From here on the pods may differ from the old record, so a restart must not return to it.
-	if err := atomicfile.Remove(k.memory()); err != nil {
+	if err := k.leave(); err != nil {
 		return err
 	}
 	var recording sync.WaitGroup
@@ -147,18 +151,19 @@ func (k *Keeper) Run(ctx context.Context) error {
 // startOffline stands in for the servers until one accepts the node, or ctx ends.
 func (k *Keeper) startOffline(ctx context.Context, r record) error {
 	shown := forKubelet(r)
-	kubelet, err := startStandIn(Kubelet.socket(k.RunDir), shown)
+	kubelet, err := startStandIn(k.Log, Kubelet.socket(k.RunDir), shown)
 	if err != nil {
 		return err
 	}
-	defer kubelet.stop()
+	stopKubelet := sync.OnceFunc(kubelet.stop)
+	defer stopKubelet()
 	stop, err := k.serveNetwork(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer stop()
 	k.Log.Warn("no server answers: the node starts from its record", "written", r.Written)
-	k.Problems.Set("offline", running(r)...)
+	k.Problems.Set("offline", running(r, k.hadServer())...)
 	defer k.Problems.Set("offline")
 	close(k.offline)
 	for {
@@ -166,8 +171,15 @@ func (k *Keeper) startOffline(ctx context.Context, r record) error {
 		case <-ctx.Done():
 			return nil
 		case <-k.Admitted:
-			k.endReplaced(ctx, shown, kubelet.show)
+			if k.endReplaced(ctx, shown, kubelet.show); ctx.Err() != nil {
+				return nil
+			}
 			k.Log.Info("a server answers: the node leaves its record")
+			if err := k.leave(); err != nil {
+				return err
+			}
+			stopKubelet()
+			_ = k.AwaitAddresses(ctx) // kube-proxy would exit if it saw older ones; it fails when ctx ends
 			return nil
 		case <-time.After(serverInterval):
 		}
@@ -182,7 +194,7 @@ func (k *Keeper) startOffline(ctx context.Context, r record) error {
 // serveNetwork stands in for the servers towards the node's network, until stop is called.
 func (k *Keeper) serveNetwork(ctx context.Context, r record) (stop func(), err error) {
 	r = r.withoutSecrets()
-	s, err := startStandIn(Network.socket(k.RunDir), withLiveEndpoints(r, func(netip.Addr) bool { return false }))
+	s, err := startStandIn(k.Log, Network.socket(k.RunDir), withLiveEndpoints(r, nil))
 	if err != nil {
 		return nil, err
 	}
@@ -261,7 +273,7 @@ func (k *Keeper) update(ctx context.Context) bool {
 		err = errors.New("no server has answered for " + string(missing[0].Resource))
 	}
 	if err == nil {
-		r = withAbsentEndpoints(r, k.last)
+		r = withAbsent(r, k.last)
 		k.last = r
 		k.reserve(r)
 		err = k.save(r)

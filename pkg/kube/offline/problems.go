@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -29,9 +30,12 @@ func forecast(r record) problem.List {
 	return found
 }
 
-// running says what runs from r.
-func running(r record) problem.List {
+// running says what runs from r. If the node had a server in this boot, the pods that would wait have started then, and run on.
+func running(r record, hadServer bool) problem.List {
 	found, n := waiting(r, problem.PodWaitsForServer, "it does not start until a server answers: %s")
+	if hadServer {
+		found, n = nil, len(slices.DeleteFunc(decoded[corev1.Pod](r, podsOf(r.Node)), func(p *corev1.Pod) bool { return !mayRun(p) }))
+	}
 	noun := "pods"
 	if n == 1 {
 		noun = "pod"

@@ -49,6 +49,20 @@ func wanted(r record) []query {
 	return all
 }
 
+// usersOf returns, for each claim and volume, the UIDs of the pods that use it. Nobody can watch those objects, but they can only be
+// replaced together with their pods.
+func usersOf(r record) map[query]string {
+	users := map[query]string{}
+	for _, p := range decoded[corev1.Pod](r, podsOf(r.Node)) {
+		for _, q := range needs(r, p) {
+			if !q.watchable() && mayRun(p) {
+				users[q] += string(p.UID)
+			}
+		}
+	}
+	return users
+}
+
 // present returns what the sources know now, and the queries that have no answer yet. It starts and stops sources as needed; they end
 // with ctx.
 func (c *recorder) present(ctx context.Context) (r record, missing []query, err error) {
@@ -62,13 +76,14 @@ func (c *recorder) present(ctx context.Context) (r record, missing []query, err 
 	for _, q := range wanted(r) {
 		want[q] = true
 	}
-	maps.DeleteFunc(c.sources, func(q query, s *source) bool {
-		if !want[q] {
+	users := usersOf(r)
+	for q, s := range c.sources {
+		if !want[q] || s.users != users[q] {
 			s.stop()
+			delete(c.sources, q)
 		}
-		return !want[q]
-	})
-	r.Lists = slices.DeleteFunc(r.Lists, func(l list) bool { return !want[l.query] })
+	}
+	r.Lists = slices.DeleteFunc(r.Lists, func(l list) bool { return c.sources[l.query] == nil })
 	slices.SortFunc(r.Lists, func(a, b list) int { return byQuery(a.query, b.query) })
 	for _, q := range slices.SortedFunc(maps.Keys(want), byQuery) {
 		if _, known := r.answer(q); known {
@@ -82,7 +97,7 @@ func (c *recorder) present(ctx context.Context) (r record, missing []query, err 
 		if err != nil {
 			return record{}, nil, err
 		}
-		c.sources[q] = s
+		s.users, c.sources[q] = users[q], s
 	}
 	return r, missing, nil
 }

@@ -4,17 +4,22 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	apimeta "k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/cairn-os/cairn/pkg/kube/changes"
@@ -25,8 +30,10 @@ import (
 // memory than an informer's.
 type source struct {
 	query
+	api     rest.Interface
 	changed changes.Signal // only if the answer differs
 	stop    context.CancelFunc
+	users   string // see usersOf
 
 	mu    sync.Mutex
 	items map[cache.ObjectName]json.RawMessage // nil until the server has answered
@@ -42,28 +49,70 @@ func startSource(ctx context.Context, client kubernetes.Interface, q query, chan
 	if err != nil {
 		return nil, err
 	}
-	s := &source{query: q, changed: changed}
+	s := &source{query: q, changed: changed, api: q.Resource.client(client)}
 	ctx, s.stop = context.WithCancel(ctx)
-	api := q.Resource.client(client)
-	if q.Resource != claims && q.Resource != volumes {
-		go cache.NewReflector(cache.NewListWatchFromClient(api, string(q.Resource), q.Namespace, selector), example, s, 0).RunWithContext(ctx)
-		return s, nil
+	persist := func(try func() error) error {
+		return retry.Until(ctx, time.Second, 30*time.Second, try, func(error, time.Duration) {})
 	}
-	// A kubelet may not watch these. What it needs of them does not change while a pod uses them.
-	name, _ := selector.RequiresExactMatch("metadata.name")
-	go func() {
-		_ = retry.Until(ctx, time.Second, time.Minute, func() error { // it fails when ctx ends
-			err := api.Get().NamespaceIfScoped(q.Namespace, q.Namespace != "").Resource(string(q.Resource)).Name(name).Do(ctx).Into(example)
-			if apierrors.IsNotFound(err) {
-				return s.Replace(nil, "")
-			} else if err != nil {
-				return err
+	switch name, isOne := selector.RequiresExactMatch("metadata.name"); {
+	case !isOne:
+		go cache.NewReflector(cache.NewListWatchFromClient(s.api, string(q.Resource), q.Namespace, selector), example, s, 0).RunWithContext(ctx)
+	case q.watchable():
+		go func() {
+			for persist(func() error { return s.listAndAwaitChange(ctx) }) == nil && retry.Pause(ctx, time.Second) == nil {
 			}
-			return s.Replace([]any{example}, "")
-		}, func(error, time.Duration) {})
-	}()
+		}()
+	default:
+		go func() { _ = persist(func() error { return s.getSettled(ctx, name) }) }() // it fails when ctx ends
+	}
 	return s, nil
 }
+
+// request is not throttled: a hundred of them at the start would hold up the node's other parts.
+func (s *source) request() *rest.Request {
+	return s.api.Get().Throttle(nil).NamespaceIfScoped(s.Namespace, s.Namespace != "").Resource(string(s.Resource))
+}
+
+// listAndAwaitChange returns when a watch has any news, or ends. A node follows each Secret and ConfigMap by itself, and a reflector
+// for each would take three times the memory.
+func (s *source) listAndAwaitChange(ctx context.Context) error {
+	found, err := s.request().Param("fieldSelector", s.Fields).Do(ctx).Get()
+	if err != nil {
+		return err
+	}
+	var items []any
+	err = apimeta.EachListItem(found, func(o runtime.Object) error { items = append(items, o); return nil })
+	version, versionErr := apimeta.NewAccessor().ResourceVersion(found)
+	if err := errors.Join(err, versionErr); err != nil {
+		return err
+	}
+	if err := s.Replace(items, version); err != nil {
+		return err
+	}
+	events, err := s.request().Param("fieldSelector", s.Fields).Param("watch", "true").Param("resourceVersion", version).Stream(ctx)
+	if err != nil {
+		return err
+	}
+	_, _ = events.Read(make([]byte, 1)) // the next list shows what has happened
+	return events.Close()
+}
+
+// getSettled keeps a claim or a volume. It also returns an error while that does not exist, or the claim is not bound.
+func (s *source) getSettled(ctx context.Context, name string) error {
+	o, err := s.request().Name(name).Do(ctx).Get()
+	if apierrors.IsNotFound(err) {
+		return errors.Join(err, s.Replace(nil, ""))
+	} else if err != nil {
+		return err
+	}
+	if claim, ok := o.(*corev1.PersistentVolumeClaim); ok && claim.Status.Phase != corev1.ClaimBound {
+		err = errors.New("the claim is not bound yet")
+	}
+	return errors.Join(err, s.Replace([]any{o}, ""))
+}
+
+// watchable is false for what a kubelet may only get. Once a claim is bound, what it needs of those does not change while a pod uses them.
+func (q query) watchable() bool { return q.Resource != claims && q.Resource != volumes }
 
 // list returns the answer in a stable order, and whether there is one yet.
 func (s *source) list() (list, bool) {
@@ -132,8 +181,10 @@ func (s *source) Replace(all []any, _ string) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.items = items
-	s.changed.Wake()
+	if s.items == nil || !maps.EqualFunc(s.items, items, func(a, b json.RawMessage) bool { return bytes.Equal(a, b) }) {
+		s.items = items
+		s.changed.Wake()
+	}
 	return nil
 }
 

@@ -1,9 +1,12 @@
 package offline
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"log/slog"
 	"net/http"
+	"path"
 	"strconv"
 	"sync"
 	"time"
@@ -32,6 +35,8 @@ const listVersion = "1"
 type standIn struct {
 	server  http.Server
 	stopped chan struct{}
+	log     *slog.Logger
+	refused sync.Map // the kinds of requests that the log has
 
 	mu   sync.Mutex
 	view view
@@ -46,12 +51,12 @@ type view struct {
 }
 
 // startStandIn serves r at a socket that only root can use.
-func startStandIn(socket string, r record) (*standIn, error) {
+func startStandIn(log *slog.Logger, socket string, r record) (*standIn, error) {
 	l, err := rootsocket.Listen(socket)
 	if err != nil {
 		return nil, err
 	}
-	s := &standIn{stopped: make(chan struct{}), view: view{r, 1, make(chan struct{})}}
+	s := &standIn{log: log, stopped: make(chan struct{}), view: view{r, 1, make(chan struct{})}}
 	s.server = http.Server{Handler: s, ReadHeaderTimeout: time.Minute}
 	go func() { _ = s.server.Serve(l) }() // it fails when it is stopped
 	return s, nil
@@ -104,6 +109,7 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case !known:
+		s.logRefusal(info)
 		refuse(w, apierrors.NewServiceUnavailable("no server answers; the node runs from its record"))
 	case info.Verb == "watch":
 		s.watch(w, r, asked)
@@ -116,6 +122,14 @@ func (s *standIn) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierrors.NewNotFound(schema.GroupResource{Group: info.APIGroup, Resource: info.Resource}, info.Name))
 	default:
 		reply(w, http.StatusOK, objects[0])
+	}
+}
+
+// logRefusal logs each kind of request once. If pods do not start with a new Kubernetes, this says what it needs.
+func (s *standIn) logRefusal(info *request.RequestInfo) {
+	kind := info.Verb + " " + cmp.Or(path.Join(info.Resource, info.Subresource), info.Path)
+	if _, logged := s.refused.LoadOrStore(kind, true); !logged {
+		s.log.Info("the record has no answer", "request", kind)
 	}
 }
 

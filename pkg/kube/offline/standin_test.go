@@ -61,7 +61,7 @@ func knowing(t *testing.T, r record, q query, objects ...object) record {
 var till = record{Version: recordVersion, Node: "till"}
 
 // clientOf returns a client like the kubelet's. The real server behind it has a pod named "real".
-func clientOf(t *testing.T, runDir string) kubernetes.Interface {
+func clientOf(t *testing.T, a Audience, runDir string) kubernetes.Interface {
 	t.Helper()
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -77,7 +77,7 @@ func clientOf(t *testing.T, runDir string) kubernetes.Interface {
 	t.Cleanup(server.Close)
 	must(t, RegisterProvider())
 	client, err := kubernetes.NewForConfig(&rest.Config{
-		Host: server.URL, Transport: server.Client().Transport, AuthProvider: Kubelet.Provider(runDir), QPS: -1,
+		Host: server.URL, Transport: server.Client().Transport, AuthProvider: a.Provider(runDir), QPS: -1,
 		ContentConfig: rest.ContentConfig{ContentType: runtime.ContentTypeProtobuf},
 	})
 	must(t, err)
@@ -93,10 +93,10 @@ func TestStandInAnswers(t *testing.T) {
 	r = knowing(t, r, query{Resource: services}, &corev1.Service{ObjectMeta: meta("plain")}, &corev1.Service{ObjectMeta: labelled},
 		&corev1.Service{ObjectMeta: meta("headless"), Spec: corev1.ServiceSpec{ClusterIP: "None"}})
 	dir := t.TempDir()
-	s, err := startStandIn(Kubelet.socket(dir), r)
+	s, err := startStandIn(discard, Kubelet.socket(dir), r)
 	must(t, err)
 	defer s.stop()
-	ctx, client := t.Context(), clientOf(t, dir)
+	ctx, client := t.Context(), clientOf(t, Kubelet, dir)
 	core := client.CoreV1()
 
 	if secret, err := core.Secrets("shop").Get(ctx, "pin", metav1.GetOptions{}); err != nil || string(secret.Data["pin"]) != "4711" {
@@ -110,8 +110,8 @@ func TestStandInAnswers(t *testing.T) {
 		t.Errorf("the Services of kube-proxy = %v, %v; want plain", found, err)
 	}
 	token, err := core.ServiceAccounts("shop").CreateToken(ctx, "default", &authenticationv1.TokenRequest{}, metav1.CreateOptions{})
-	if err != nil || token.Status.ExpirationTimestamp.After(time.Now()) || token.Spec.ExpirationSeconds == nil {
-		t.Errorf("the token = %v, %v; want one that has expired", token, err)
+	if err != nil || token.Status.ExpirationTimestamp.After(time.Unix(15, 0)) || token.Spec.ExpirationSeconds == nil {
+		t.Errorf("the token = %v, %v; want one that has expired, also by a clock in 1970", token, err)
 	}
 
 	second := func(_ any, err error) error { return err }
@@ -134,9 +134,9 @@ func TestStandInAnswers(t *testing.T) {
 // TestHandover follows an informer from the record, through a change of it, to the real server.
 func TestHandover(t *testing.T) {
 	dir := t.TempDir()
-	s, err := startStandIn(Kubelet.socket(dir), knowing(t, till, podsOf("till"), &corev1.Pod{ObjectMeta: meta("a")}, &corev1.Pod{ObjectMeta: meta("b")}))
+	s, err := startStandIn(discard, Kubelet.socket(dir), knowing(t, till, podsOf("till"), &corev1.Pod{ObjectMeta: meta("a")}, &corev1.Pod{ObjectMeta: meta("b")}))
 	must(t, err)
-	informer := informers.NewFilteredPodInformer(clientOf(t, dir), "", 0, nil, func(o *metav1.ListOptions) { o.FieldSelector = podsOf("till").Fields })
+	informer := informers.NewFilteredPodInformer(clientOf(t, Kubelet, dir), "", 0, nil, func(o *metav1.ListOptions) { o.FieldSelector = podsOf("till").Fields })
 	_, err = changes.Start(t.Context(), informer)
 	must(t, err)
 	sees := func(want ...string) {
