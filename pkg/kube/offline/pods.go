@@ -1,6 +1,7 @@
 package offline
 
 import (
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/component-helpers/storage/ephemeral"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+	"k8s.io/kubernetes/pkg/apis/core/v1/helper"
 
 	"github.com/cairn-os/cairn/pkg/kube/podnet/podaddress"
 )
@@ -83,6 +85,9 @@ func waitOf(r record, p *corev1.Pod) wait {
 	if len(p.Spec.ResourceClaims) > 0 {
 		return wait{reason: "it has a ResourceClaim"}
 	}
+	if device := deviceOf(p); device != "" {
+		return wait{reason: "it asks for " + device + ", and after a boot the kubelet rejects it before the device plugin runs"}
+	}
 	boundHere := false
 	for _, v := range p.Spec.Volumes {
 		claim, isClaim := claimOf(p, &v)
@@ -101,6 +106,18 @@ func waitOf(r record, p *corev1.Pod) wait {
 		}
 	}
 	return wait{}
+}
+
+// deviceOf returns the first extended resource that p asks for, or "".
+func deviceOf(p *corev1.Pod) string {
+	for c := range podutil.ContainerIter(&p.Spec, podutil.AllContainers) {
+		for _, name := range slices.Sorted(maps.Keys(c.Resources.Limits)) {
+			if amount := c.Resources.Limits[name]; helper.IsExtendedResourceName(name) && !amount.IsZero() {
+				return string(name)
+			}
+		}
+	}
+	return ""
 }
 
 func isLocal(v corev1.VolumeSource) bool {

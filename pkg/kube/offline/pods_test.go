@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	apiresource "k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -40,6 +41,11 @@ func TestWhichPodsStart(t *testing.T) {
 	stateful := func(p *corev1.Pod) {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: "StatefulSet", Controller: new(true)}}
 	}
+	limit := func(name corev1.ResourceName) change {
+		return func(p *corev1.Pod) {
+			p.Spec.Containers[0].Resources.Limits = corev1.ResourceList{name: apiresource.MustParse("1")}
+		}
+	}
 	const silently = "no problem"
 	for _, c := range []struct {
 		name    string
@@ -57,6 +63,8 @@ func TestWhichPodsStart(t *testing.T) {
 		{"an unknown claim", []change{claim("unknown")}, "volume data is not local"},
 		{"a CSI volume", []change{volume(corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{}})}, "volume data is not local"},
 		{"a Secret", []change{pullSecret("pin")}, "the Secret pin"},
+		{"a limit", []change{limit(corev1.ResourceCPU)}, ""},
+		{"a device", []change{limit("example.com/scanner")}, "example.com/scanner"},
 		{"a Job", []change{func(p *corev1.Pod) { p.Spec.RestartPolicy = corev1.RestartPolicyOnFailure }}, silently},
 		{"opted out", []change{annotated("False")}, silently},
 		{"opted in", []change{annotated("true")}, ""},
