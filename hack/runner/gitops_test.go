@@ -24,6 +24,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"github.com/cairn-os/cairn/hack/manual"
 	"github.com/cairn-os/cairn/hack/thirdparty"
 	"github.com/cairn-os/cairn/hack/variant"
 	"github.com/cairn-os/cairn/pkg/build/cache"
@@ -254,16 +255,22 @@ func (c *chain) checkBoth(t *testing.T, application, release string) {
 	}
 }
 
-// gitopsExample returns the block of gitops.md that begins with the comment name. See edited for pairs.
+// gitopsExample returns a block of gitops.md. See edited for pairs.
 func gitopsExample(t *testing.T, name string, pairs ...string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../overlay/usr/share/doc/cairn/gitops.md")
+	return edited(t, manualExample(t, "gitops.md", name), pairs...)
+}
+
+// manualExample returns the block of a page of the manual that begins with the comment name.
+func manualExample(t *testing.T, page, name string) string {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("../..", manual.Dir, page))
 	must(t, err)
-	block := regexp.MustCompile("(?s)```\\w*\n(# " + regexp.QuoteMeta(name) + "\n.*?)```").FindSubmatch(page)
+	block := regexp.MustCompile("(?s)```\\w*\n(# " + regexp.QuoteMeta(name) + "\n.*?)```").FindSubmatch(text)
 	if block == nil {
-		t.Fatalf("gitops.md has no block that begins with # %s", name)
+		t.Fatalf("%s has no block that begins with # %s", page, name)
 	}
-	return edited(t, string(block[1]), pairs...)
+	return string(block[1])
 }
 
 // edited replaces the first string of each pair, which text must have, by the second.
