@@ -3,6 +3,7 @@ package runner
 import (
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -24,25 +25,25 @@ func TestNativeOffline(t *testing.T) {
 	lane.Gate(t, lane.Native)
 	t.Parallel()
 	const url = "https://10.88.0.111:6443"
-	withSecrets := agent("lane-1", "10.88.0.112", url)
-	withSecrets.config = strings.Replace(withSecrets.config, "}", ", cluster: {offline_start: with-secrets}}", 1)
-	f := newFleet(t, first("back-room", "10.88.0.111"), withSecrets, agent("lane-2", "10.88.0.113", url))
-	s := offlineShop{f, f.at("back-room"), f.at("lane-1"), f.at("lane-2")}
-	s.open(t)
+	s := openOfflineShop(t, first("back-room", "10.88.0.111"), agent("lane-1", "10.88.0.112", url), agent("lane-2", "10.88.0.113", url))
 	_ = t.Run("the server dies", s.testServerDies) &&
 		t.Run("power cut", s.testPowerCut) &&
 		t.Run("the server returns", s.testServerReturns) &&
 		t.Run("orderly shutdown", s.testShutdown)
 }
 
-func (s offlineShop) open(t *testing.T) {
+// openOfflineShop returns when both tills sell, and have their records. Only the first one keeps Secrets.
+func openOfflineShop(t *testing.T, office, till1, till2 fleetSpec) offlineShop {
+	till1.config = strings.Replace(till1.config, "}", ", cluster: {offline_start: with-secrets}}", 1)
+	f := newFleet(t, office, till1, till2)
+	s := offlineShop{f, f.at(office.name), f.at(till1.name), f.at(till2.name)}
 	s.startAll()
 	ctx := within(t, 4*time.Minute)
-	waitReady(ctx, t, s.access(ctx, t, "back-room"), "back-room", "lane-1", "lane-2")
+	waitReady(ctx, t, s.access(ctx, t, office.name), office.name, till1.name, till2.name)
 	shop, err := os.ReadFile("testdata/offline-shop.yaml")
 	must(t, err)
 	shows(t, s.office, "kubectl get serviceaccounts", "default")
-	does(t, s.office, "kubectl apply -f -", string(shop))
+	does(t, s.office, "kubectl apply -f -", strings.NewReplacer("lane-1", till1.name, "lane-2", till2.name).Replace(string(shop)))
 	doesInPod(t, s.office, "ledger-0", "echo yesterday > /data/sales")
 	doesInPod(t, s.office, "cards", "echo unsent > /spool/payment")
 	doesInPod(t, s.office, "queue-0", "true")
@@ -52,6 +53,7 @@ func (s offlineShop) open(t *testing.T) {
 		showsProblem(t, s.till2, problem.PodNeedsServer, "default/"+pod)
 	}
 	lacks(t, does(t, s.till2, "zcat "+offlineRecord), `"kind":"Secret"`)
+	return s
 }
 
 // recorded waits until both tills know all endpoints of the shop: one ledger, and three tills in each of two Services.
@@ -107,6 +109,29 @@ func (s offlineShop) testPowerCut(t *testing.T) {
 	showsProblem(t, s.till2, problem.PodWaitsForServer, "default/queue-0")
 	lacks(t, does(t, s.till2, "crictl ps"), "queue|cards")
 	shows(t, s.till2, "wget -q -T 2 -O - http://10.88.0.112:8080/sales", "^yesterday$") // the load balancer
+	refusesOnlyKnownRequests(t, s.till1)
+}
+
+// knownRefusals are the requests that pods start without, though they get 503.
+var knownRefusals = []string{
+	"create events", "patch events", "create nodes", "patch nodes", "patch nodes/status", "get leases", "create leases", "update leases",
+	"get csinodes", "get pods", "patch pods/status", "delete pods",
+	"list podcertificaterequests", "watch podcertificaterequests", "deletecollection resourceslices",
+}
+
+// refusesOnlyKnownRequests fails if a new Kubernetes asks for more than the record has.
+func refusesOnlyKnownRequests(t *testing.T, m host) {
+	t.Helper()
+	log := does(t, m, "cairnctl logs node --lines -1 | grep 'the record has no answer'")
+	refused := regexp.MustCompile(`request="([^"]+)"`).FindAllStringSubmatch(log, -1)
+	if len(refused) == 0 {
+		t.Errorf("the log names no request:\n%s", log)
+	}
+	for _, request := range refused {
+		if !slices.Contains(knownRefusals, request[1]) {
+			t.Errorf("%q got 503: add its objects to the record, or add it to knownRefusals if no pod needs it", request[1])
+		}
+	}
 }
 
 func (s offlineShop) testServerReturns(t *testing.T) {
