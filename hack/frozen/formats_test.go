@@ -74,6 +74,10 @@ var formats = []format{
 		{"frames", "pkg/cluster/remote", "Kind"},
 	}},
 	{name: "offline", version: "pkg/kube/offline.recordVersion", parts: []part{{"record", "pkg/kube/offline", "FileName record optOut"}}},
+	{name: "images", version: "pkg/kube/imagecache.Path", parts: []part{
+		{"offer", "pkg/kube/imagecache", "Path *Parameter offer"},
+		{"cache", "pkg/kube/imagecache", "cacheNamespace *Label optOut"},
+	}},
 	{name: "declared", version: "pkg/kube/node/declared.format", note: strictIn010, parts: []part{
 		{"declared", "pkg/kube/node/declared", "Annotation wire"},
 	}},

@@ -76,6 +76,8 @@ var (
 		"See `cairnctl logs node`.")
 	ImageMissing = define("ImageMissing", Error, Workloads, "A node lacks the image of a container, and cannot pull it.",
 		"Check its name and the registry, or copy an archive of the image to the node.")
+	ImageNotCached = define("ImageNotCached", Notice, Workloads, "A server has no copy of an image for pods that move while the registry is away.",
+		"See `cairnctl help registries`.")
 	PodCannotStart = define("PodCannotStart", Error, Workloads, "A pod or one of its containers does not start.",
 		"See `kubectl describe pod`.")
 	PodCrashing = define("PodCrashing", Error, Workloads, "A container keeps crashing.",

@@ -74,6 +74,9 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 		o.SANs = append(o.SANs, c.VirtualIP)
 		o.VirtualIP, _ = netip.ParseAddr(c.VirtualIP) // config has checked it
 	}
+	if o.Images, err = d.imageCache(o.Node); err != nil {
+		return o, err
+	}
 	o.Status, o.Problems = d.status, d.problems
 	o.Trial = slotTrial(initctl.Client{Path: initctl.Path})
 	return o, nil

@@ -18,14 +18,19 @@ import (
 )
 
 const (
-	// namespace is the one of Kubernetes' images in containerd.
-	namespace = "k8s.io"
+	// Namespace is the one of Kubernetes' images in containerd.
+	Namespace = "k8s.io"
+	// Filter selects the images of archives in a list.
+	Filter = `labels."` + pinnedLabel + `"==` + pinned
 	// lease holds what an import writes until its images have names. It has a fixed ID, so that the next start finds it.
 	lease = "cairn-import"
 	// The labels by which containerd's CRI plugin knows its images.
 	managedLabel, managed = "io.cri-containerd.image", "managed"
 	pinnedLabel, pinned   = "io.cri-containerd.pinned", "pinned"
 )
+
+// Managed returns the labels of an image that Kubernetes may use.
+func Managed() map[string]string { return map[string]string{managedLabel: managed} }
 
 // Containerd is the image store of a containerd.
 type Containerd struct{ Client *client.Client }
@@ -35,7 +40,7 @@ var _ Store = Containerd{}
 // Import takes archives of Docker's and OCI's layout, plain or compressed with gzip or zstd, and unpacks the images for
 // this machine's architecture. Only one import may run at a time.
 func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, err error) {
-	ctx = namespaces.WithNamespace(ctx, namespace)
+	ctx = namespaces.WithNamespace(ctx, Namespace)
 	if _, err := c.Client.LeasesService().Create(ctx, leases.WithID(lease)); err != nil && !errdefs.IsAlreadyExists(err) {
 		return nil, fmt.Errorf("lease: %w", err)
 	}
@@ -46,7 +51,7 @@ func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, er
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
 	defer plain.Close()
-	imported, err := c.Client.Import(ctx, plain, client.WithImageLabels(map[string]string{managedLabel: managed}))
+	imported, err := c.Client.Import(ctx, plain, client.WithImageLabels(Managed()))
 	if errors.Is(err, images.ErrEmptyWalk) {
 		return nil, errPlatform
 	}
@@ -66,7 +71,7 @@ func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, er
 
 // Clean removes what an import has written and no image holds, also after a power cut. No import may be running.
 func (c Containerd) Clean(ctx context.Context) error {
-	ctx = namespaces.WithNamespace(ctx, namespace)
+	ctx = namespaces.WithNamespace(ctx, Namespace)
 	store := c.Client.ContentStore()
 	ingests, err := store.ListStatuses(ctx)
 	for _, ingest := range ingests {
@@ -86,13 +91,13 @@ func (c Containerd) Clean(ctx context.Context) error {
 
 // Unpacked asks the default snapshotter. A layer that it does not answer for counts as missing.
 func (c Containerd) Unpacked(ctx context.Context, chain digest.Digest) bool {
-	_, err := c.Client.SnapshotService(defaults.DefaultSnapshotter).Stat(namespaces.WithNamespace(ctx, namespace), chain.String())
+	_, err := c.Client.SnapshotService(defaults.DefaultSnapshotter).Stat(namespaces.WithNamespace(ctx, Namespace), chain.String())
 	return err == nil
 }
 
 // Pin sets or removes the label by which the kubelet knows images that it must not remove.
 func (c Containerd) Pin(ctx context.Context, name string, keep bool) (bool, error) {
-	ctx = namespaces.WithNamespace(ctx, namespace)
+	ctx = namespaces.WithNamespace(ctx, Namespace)
 	i, err := c.Client.ImageService().Get(ctx, name)
 	if errdefs.IsNotFound(err) {
 		return false, nil

@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
+	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
@@ -98,6 +99,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	}
 	relayStreams(log)
 	keepStdinOpen()
+	wrapCRI("PullImage", pullWith(&imagecache.Fallback{Containerd: o.Socket, Registries: o.RegistryAccess(), Servers: imagecache.OwnServers, Log: log}))
 	if line, err := cmdline.Read(cmdline.Path); err != nil || len(line.Config()) > 0 {
 		wrapCRI("CreateContainer", maskCommandLine)
 	}

@@ -4,17 +4,36 @@ import (
 	"context"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
+	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 )
 
-// wrapCRI replaces the handler of a method of the CRI's runtime service. A process calls it before containerd registers its services.
+// wrapCRI replaces the handler of a method of the CRI. A process calls it before containerd registers its services.
 func wrapCRI(name string, wrap func(upstream grpc.MethodHandler) grpc.MethodHandler) {
-	methods := runtimeapi.RuntimeService_ServiceDesc.Methods
-	for i, method := range methods {
-		if method.MethodName == name {
-			methods[i].Handler = wrap(method.Handler)
+	for _, methods := range [][]grpc.MethodDesc{runtimeapi.RuntimeService_ServiceDesc.Methods, runtimeapi.ImageService_ServiceDesc.Methods} {
+		for i, method := range methods {
+			if method.MethodName == name {
+				methods[i].Handler = wrap(method.Handler)
+			}
+		}
+	}
+}
+
+// pullWith lets fallback answer a pull before containerd does.
+func pullWith(fallback *imagecache.Fallback) func(grpc.MethodHandler) grpc.MethodHandler {
+	return func(upstream grpc.MethodHandler) grpc.MethodHandler {
+		return func(server any, ctx context.Context, decode func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
+			var request runtimeapi.PullImageRequest
+			if err := decode(&request); err != nil {
+				return nil, err
+			}
+			if id := fallback.Pull(ctx, server.(runtimeapi.ImageServiceServer), &request); id != "" {
+				return &runtimeapi.PullImageResponse{ImageRef: id}, nil
+			}
+			return upstream(server, ctx, func(into any) error { proto.Merge(into.(proto.Message), &request); return nil }, interceptor)
 		}
 	}
 }

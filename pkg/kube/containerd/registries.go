@@ -15,6 +15,7 @@ import (
 	"github.com/pelletier/go-toml/v2"
 
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
@@ -29,16 +30,23 @@ func quote(s string) []byte {
 	return bytes.TrimSuffix(bytes.TrimPrefix(line, []byte("v = ")), []byte("\n"))
 }
 
+// RegistryAccess returns how a containerd with these options reaches registries.
+func (o Options) RegistryAccess() imagecache.Registries {
+	configs := o.Registries.Configs
+	logins := map[string]config.RegistryAuth{hubHost: cmp.Or(configs[hubHost], configs[hubName]).Auth}
+	for host, c := range configs {
+		logins[host] = cmp.Or(logins[host], c.Auth)
+	}
+	return imagecache.Registries{HostsDir: o.hostsDir(), Logins: logins}
+}
+
 // registryConfig returns the part of containerd's configuration with the credentials. hosts.toml has no place for them.
 func (o Options) registryConfig() string {
 	const table = "plugins.'io.containerd.cri.v1.images'.registry"
 	text := fmt.Appendf(nil, "\n[%s]\n  config_path = %s\n", table, quote(o.hostsDir()))
-	configs := maps.Clone(o.Registries.Configs)
-	if hub, ok := configs[hubName]; ok {
-		configs[hubHost] = cmp.Or(configs[hubHost], hub)
-	}
-	for _, host := range slices.Sorted(maps.Keys(configs)) {
-		if a := configs[host].Auth; a != (config.RegistryAuth{}) {
+	logins := o.RegistryAccess().Logins
+	for _, host := range slices.Sorted(maps.Keys(logins)) {
+		if a := logins[host]; a != (config.RegistryAuth{}) {
 			text = fmt.Appendf(text, "\n[%s.configs.%s.auth]\n  username = %s\n  password = %s\n  auth = %s\n  identitytoken = %s\n",
 				table, quote(host), quote(a.Username), quote(a.Password), quote(a.Auth), quote(a.IdentityToken))
 		}

@@ -43,6 +43,9 @@ func (p *plane) runAPIServer(ctx context.Context) error {
 	spareFlash(config)
 	core := &config.KubeAPIs.ControlPlane
 	p.guard.Watch(core.VersionedInformers)
+	if images := p.options.Images; images != nil {
+		images.Watch(core.VersionedInformers)
+	}
 	if p.components.ownStore != "" {
 		conn, err := storeconn.Open(p.components.ownStore)
 		if err != nil {

@@ -321,6 +321,9 @@ func (p *plane) startClients(ctx context.Context) {
 	if p.tunnels != nil {
 		all = append(all, component{"presence", p.runPresence})
 	}
+	if o.Images != nil {
+		all = append(all, component{"image cache", func(ctx context.Context) error { return o.Images.Run(ctx, p.client) }})
+	}
 	if o.AdminSocket != "" {
 		all = append(all, component{"operator", p.operator().serve})
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
+	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/linux/linger"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
@@ -40,6 +41,7 @@ type front struct {
 	tunnel      http.Handler // nil: there are no tunnels
 	links       http.Handler
 	split       http.Handler
+	images      *imagecache.Cache // nil: there is none
 	log         *slog.Logger
 	now         func() time.Time
 	joining     atomic.Pointer[http.Handler] // nil until the cluster is ready to take machines in
@@ -47,7 +49,10 @@ type front struct {
 }
 
 func newFront(o Options, log *slog.Logger) *front {
-	f := &front{node: o.Node, addresses: o.addresses, pods: o.Settings.PodCIDRs, clientCA: o.ca(pki.ClientCA), split: o.Split, log: log, now: time.Now}
+	f := &front{
+		node: o.Node, addresses: o.addresses, pods: o.Settings.PodCIDRs, clientCA: o.ca(pki.ClientCA), split: o.Split, images: o.Images,
+		log: log, now: time.Now,
+	}
 	if f.split == nil {
 		f.split = http.NotFoundHandler()
 	}
@@ -71,6 +76,9 @@ func (f *front) wrap(next http.Handler) http.Handler {
 			// As a session, a link ends when its machine is removed or its CA is replaced.
 			who, _ := f.callerOf(r)
 			f.sessions.serve(who, w, r, f.links.ServeHTTP)
+		case imagecache.Path:
+			who, _ := f.callerOf(r)
+			f.sessions.serve(who, w, r, f.serveImages)
 		default:
 			f.serveAPI(w, r, next)
 		}
@@ -220,6 +228,18 @@ func (f *front) serveTunnel(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	f.tunnel.ServeHTTP(w, r)
+}
+
+// serveImages lets a node ask the image cache.
+func (f *front) serveImages(w http.ResponseWriter, r *http.Request) {
+	switch node, err := f.nodeOf(r); {
+	case err != nil:
+		respondStatus(w, apierrors.NewUnauthorized(err.Error()))
+	case f.images == nil:
+		http.NotFound(w, r)
+	default:
+		f.images.Serve(w, r, imagecache.Caller{Node: node, IsServer: node == f.node || f.nodes.isServer(node)})
+	}
 }
 
 // identify is nodeOf for tunnels and links.

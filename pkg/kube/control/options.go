@@ -21,6 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/nodeaddress"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/kube/kubeconfig"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -57,6 +58,8 @@ type Options struct {
 	AuditDir        string
 	AdminKubeconfig string
 	AdminSocket     string
+
+	Images *imagecache.Cache // may be nil
 
 	Kubernetes string // the version that runs: v1.36.4
 	Trial      Trial  // zero: this release is not on trial
