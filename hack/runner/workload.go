@@ -227,22 +227,28 @@ func podStates(pods []corev1.Pod) string {
 func FetchPage(ctx context.Context, url string) error {
 	client := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
 	return poll(ctx, url+" serves the page", func(ctx context.Context) (bool, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-		if err != nil {
-			return false, err
-		}
-		res, err := client.Do(req)
-		if err != nil {
-			return false, err
-		}
-		defer res.Body.Close()
-		body, err := io.ReadAll(io.LimitReader(res.Body, 1<<16))
-		if err != nil {
-			return false, err
-		}
-		if res.StatusCode != http.StatusOK || !strings.Contains(string(body), HelloText) {
-			return false, fmt.Errorf("answered %s: %.200q", res.Status, body)
-		}
-		return true, nil
+		err := fetchOnce(ctx, client, url)
+		return err == nil, err
 	})
+}
+
+// fetchOnce returns an error unless url answers with the demonstration's page.
+func fetchOnce(ctx context.Context, client *http.Client, url string) error {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return err
+	}
+	res, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer res.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(res.Body, 1<<16))
+	if err != nil {
+		return err
+	}
+	if res.StatusCode != http.StatusOK || !strings.Contains(string(body), HelloText) {
+		return fmt.Errorf("answered %s: %.200q", res.Status, body)
+	}
+	return nil
 }
