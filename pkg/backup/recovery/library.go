@@ -79,7 +79,7 @@ func isDamage(err error) bool {
 // The backups of l's node come first: another machine may have backed up an old copy. A backup of that node which does not open for another
 // reason than damage is an error, because an older one must not be taken by mistake. onlyOwn leaves the backups of other machines out.
 func (lib *Library) choose(ctx context.Context, l volumes.Loss, onlyOwn bool) (best *candidate, err error) {
-	wanted := slices.DeleteFunc(slices.Clone(l.Volumes), func(v volumes.Volume) bool { return !v.Backup })
+	wanted := backedUp(l)
 	if len(wanted) == 0 {
 		return nil, nil
 	}
@@ -88,11 +88,15 @@ func (lib *Library) choose(ctx context.Context, l volumes.Loss, onlyOwn bool) (b
 	}
 	fewest := len(wanted)
 	for _, own := range []bool{true, false} {
+		if !own && onlyOwn {
+			break
+		}
 		for _, c := range lib.all {
-			if own != (c.Node == l.Node() || c.Node == "") || !own && onlyOwn {
+			if isOwn := c.Node == l.Node() || c.Node == ""; isOwn != own {
 				continue
 			}
-			if err := lib.describe(ctx, c); err != nil && !isDamage(err) && (own || errors.Is(err, errSource)) {
+			err := lib.describe(ctx, c)
+			if mayBeTheRightOne := own || errors.Is(err, errSource); err != nil && !isDamage(err) && mayBeTheRightOne {
 				return nil, fmt.Errorf("%s: %w", c.Name, err)
 			}
 			if missing := len(c.lacks(wanted)); c.err == nil && c.countsFor(l) && missing < fewest {
@@ -104,6 +108,11 @@ func (lib *Library) choose(ctx context.Context, l volumes.Loss, onlyOwn bool) (b
 		}
 	}
 	return best, nil
+}
+
+// backedUp returns the volumes of l that have not opted out of backups.
+func backedUp(l volumes.Loss) []volumes.Volume {
+	return slices.DeleteFunc(slices.Clone(l.Volumes), func(v volumes.Volume) bool { return !v.Backup })
 }
 
 // countsFor reports whether c may give l its files. Whoever has stolen an agent may write to the target, and can encrypt to the public keys.

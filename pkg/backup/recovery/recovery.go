@@ -176,7 +176,7 @@ func (r Recovery) distrusts(l volumes.Loss) bool { return !l.Dead && !l.OnServer
 // skipped returns the volumes of l if they must stay, with the reason. A claim that has opted out starts empty if it keeps the pod of a
 // recovered one from running.
 func (r Recovery) skipped(l volumes.Loss, from *candidate) (all []Skipped) {
-	wanted := slices.DeleteFunc(slices.Clone(l.Volumes), func(v volumes.Volume) bool { return !v.Backup })
+	wanted := backedUp(l)
 	missing := strings.Join(from.lacks(wanted), ", ")
 	orEmpty := fmt.Sprintf("To start without its files, run `cairnctl volumes recover %s --allow-empty`", l.Volumes[0].ClaimName())
 	var reason string
