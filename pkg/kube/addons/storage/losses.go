@@ -11,11 +11,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	scheduling "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
-	"k8s.io/klog/v2"
+	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
 
 	"github.com/cairn-os/cairn/pkg/cluster/volumes"
+	"github.com/cairn-os/cairn/pkg/kube/nodefit"
 	"github.com/cairn-os/cairn/pkg/kube/recreate"
 )
 
@@ -134,7 +133,7 @@ func (c cluster) losses(ref, to, own string) (all []volumes.Loss, err error) {
 			return nil, fmt.Errorf("%s is on %s, which is not dead: its kubelet reports to the cluster", ref, first.Node)
 		}
 		for _, p := range c.podsOf(l.Volumes) {
-			if l.Pods++; !isReady(p) {
+			if l.Pods++; !podutil.IsPodReady(p) {
 				l.Unready = append(l.Unready, p.Namespace+"/"+p.Name)
 			}
 		}
@@ -142,12 +141,6 @@ func (c cluster) losses(ref, to, own string) (all []volumes.Loss, err error) {
 		named = slices.DeleteFunc(named, func(v volumes.Volume) bool { return slices.Contains(l.Volumes, v) })
 	}
 	return all, nil
-}
-
-func isReady(p *corev1.Pod) bool {
-	return slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
-		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 func (c cluster) podsOf(group []volumes.Volume) (pods []*corev1.Pod) {
@@ -205,25 +198,9 @@ func (c cluster) destination(group []volumes.Volume, to, own string) (node, obst
 	return "", fmt.Sprintf("no node can run its pods: %s. Change that, or choose a node with --to", c.obstacle(own, pods))
 }
 
-// obstacle returns why the scheduler would not give a node these pods, or "". It does not count resources, or look at other pods.
+// obstacle is nodefit.Obstacle for a node that may be gone.
 func (c cluster) obstacle(name string, pods []*corev1.Pod) string {
-	if c.readiness(name) != corev1.ConditionTrue {
-		return name + " is not Ready"
-	}
-	node := c.nodes[name]
-	if node.Spec.Unschedulable {
-		return name + " is cordoned"
-	}
-	repels := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
-	for _, p := range pods {
-		if selected, _ := nodeaffinity.GetRequiredNodeAffinity(p).Match(node); !selected { // a wrong selector selects nothing
-			return fmt.Sprintf("the nodeSelector or the affinity of the pod %s/%s excludes %s", p.Namespace, p.Name, name)
-		}
-		if taint, found := scheduling.FindMatchingUntoleratedTaint(klog.Background(), node.Spec.Taints, p.Spec.Tolerations, repels, true); found {
-			return fmt.Sprintf("the pod %s/%s does not tolerate the taint %s of %s", p.Namespace, p.Name, taint.Key, name)
-		}
-	}
-	return ""
+	return nodefit.Obstacle(cmp.Or(c.nodes[name], &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}), pods...)
 }
 
 // Rebind binds the volumes of l to l.To, where the recovery with that ID has unpacked their files, and starts their pods anew. It needs an

@@ -22,6 +22,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
 	"github.com/cairn-os/cairn/pkg/cluster/presence"
+	"github.com/cairn-os/cairn/pkg/kube/nodefit"
 )
 
 const (
@@ -94,7 +95,7 @@ func mark(ctx context.Context, client kubernetes.Interface, name string) error {
 	} else if err != nil {
 		return err
 	}
-	if isReady(node) {
+	if nodefit.IsReady(node) {
 		_, ready := nodeutil.GetNodeCondition(&node.Status, corev1.NodeReady)
 		ready.Status, ready.LastTransitionTime = corev1.ConditionUnknown, metav1.Now()
 		ready.Reason, ready.Message = "NodeStatusUnknown", "The machine does not answer."
@@ -121,7 +122,7 @@ func (c Controller) move(ctx context.Context, client kubernetes.Interface, name 
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == name && isReady(&n) }) {
+	if slices.ContainsFunc(nodes.Items, func(n corev1.Node) bool { return n.Name == name && nodefit.IsReady(&n) }) {
 		return nil // its kubelet has taken the mark back
 	}
 	pods, err := podsOf(ctx, client, name)
@@ -165,9 +166,4 @@ func podsOf(ctx context.Context, client kubernetes.Interface, node string) ([]co
 		return nil, err
 	}
 	return list.Items, nil
-}
-
-func isReady(n *corev1.Node) bool {
-	_, ready := nodeutil.GetNodeCondition(&n.Status, corev1.NodeReady)
-	return ready != nil && ready.Status == corev1.ConditionTrue
 }

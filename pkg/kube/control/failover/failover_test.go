@@ -17,6 +17,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/apiservertest"
 	"github.com/cairn-os/cairn/pkg/cluster/presence"
+	"github.com/cairn-os/cairn/pkg/kube/nodefit"
 )
 
 // pods have their owner's kind and their spec. Those whose name begins with "moves" are to move.
@@ -134,7 +135,7 @@ func TestFailover(t *testing.T) {
 		}}
 		must(0, c.Run(ctx, client))(t)
 		cancel()
-		got := state{Ready: isReady(must(client.CoreV1().Nodes().Get(t.Context(), "dead", metav1.GetOptions{}))(t))}
+		got := state{Ready: nodefit.IsReady(must(client.CoreV1().Nodes().Get(t.Context(), "dead", metav1.GetOptions{}))(t))}
 		for _, pod := range must(podsOf(t.Context(), client, "dead"))(t) {
 			if podutil.IsPodReady(&pod) {
 				got.ReadyPods++

@@ -8,10 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
-	scheduling "k8s.io/component-helpers/scheduling/corev1"
-	"k8s.io/component-helpers/scheduling/corev1/nodeaffinity"
 	"k8s.io/klog/v2"
 	podutil "k8s.io/kubernetes/pkg/api/v1/pod"
+
+	"github.com/cairn-os/cairn/pkg/kube/nodefit"
 )
 
 // defaultToleration is the tolerationSeconds that Kubernetes gives a pod whose owner has chosen none.
@@ -19,8 +19,10 @@ const defaultToleration = 300
 
 // canMove reports whether deleting a pod brings it up on one of the nodes, with all its data.
 func canMove(ctx context.Context, client kubernetes.Interface, pod *corev1.Pod, nodes []corev1.Node) (bool, error) {
-	hasRoom := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return fits(pod, &n) })
-	if !isReplaced(pod) || hasOwnPatience(pod) || namesItsNode(pod) || !hasRoom {
+	if !isReplaced(pod) || hasOwnPatience(pod) || namesItsNode(pod) {
+		return false, nil
+	}
+	if !slices.ContainsFunc(nodes, func(n corev1.Node) bool { return nodefit.Obstacle(&n, pod) == "" }) {
 		return false, nil
 	}
 	for _, v := range pod.Spec.Volumes {
@@ -52,14 +54,6 @@ func namesItsNode(pod *corev1.Pod) bool {
 	return slices.ContainsFunc(pod.ManagedFields, func(f metav1.ManagedFieldsEntry) bool {
 		return f.FieldsV1 != nil && bytes.Contains(f.FieldsV1.GetRawBytes(), []byte(`"f:nodeName"`))
 	})
-}
-
-// fits reports whether a node is Ready, and its labels and taints allow the pod.
-func fits(pod *corev1.Pod, n *corev1.Node) bool {
-	matches, _ := nodeaffinity.GetRequiredNodeAffinity(pod).Match(n) // a selector with an error matches nothing
-	repels := func(t *corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule }
-	_, repelled := scheduling.FindMatchingUntoleratedTaint(klog.Background(), n.Spec.Taints, pod.Spec.Tolerations, repels, false)
-	return isReady(n) && !n.Spec.Unschedulable && matches && !repelled
 }
 
 // volumeFollows reports whether a volume is scratch space, or the same on another machine and made for several users.
