@@ -86,6 +86,11 @@ func (lib *Library) choose(ctx context.Context, l volumes.Loss, onlyOwn bool) (b
 	if err := lib.list(ctx); err != nil {
 		return nil, err
 	}
+	if l.Volumes[0].NodeGone {
+		if l.OnServer, err = lib.wasServer(ctx, l.Node()); err != nil {
+			return nil, err
+		}
+	}
 	fewest := len(wanted)
 	for _, own := range []bool{true, false} {
 		if !own && onlyOwn {
@@ -108,6 +113,22 @@ func (lib *Library) choose(ctx context.Context, l volumes.Loss, onlyOwn bool) (b
 		}
 	}
 	return best, nil
+}
+
+// wasServer reports whether any backup in the name of a node has the keys of this cluster. Nothing else tells the role of a deleted Node.
+func (lib *Library) wasServer(ctx context.Context, node string) (bool, error) {
+	for _, c := range lib.all {
+		if c.Node != node {
+			continue
+		}
+		if err := lib.describe(ctx, c); errors.Is(err, errSource) {
+			return false, fmt.Errorf("%s: %w", c.Name, err)
+		}
+		if c.ofServer {
+			return true, nil
+		}
+	}
+	return false, nil
 }
 
 // backedUp returns the volumes of l that have not opted out of backups.

@@ -204,6 +204,7 @@ func TestRun(t *testing.T) {
 	type backups = []made
 	dead := func(claims string) made { return made{node: "dead", claims: claims} }
 	onAgent := func(s *shop) { s.losses[0].OnServer = false }
+	deleted := func(s *shop) { s.losses[0].OnServer, s.losses[0].Volumes[0].NodeGone = false, true }
 	onLivingAgent := func(s *shop) { s.losses[0].OnServer, s.losses[0].Dead, s.losses[0].To = false, false, "dead" }
 	for _, tt := range []struct {
 		name, losses string
@@ -250,6 +251,10 @@ func TestRun(t *testing.T) {
 		{name: "a server's name without its keys", losses: "db", want: "db=1", backups: backups{
 			dead("db"), {node: "dead", claims: "db", byAgent: true}, {node: "dead", claims: "db", byStrangers: true},
 		}},
+		{name: "a deleted server's name without its keys", losses: "db", want: "db=1", prepare: deleted, backups: backups{
+			dead("db"), {node: "dead", claims: "db", byAgent: true},
+		}},
+		{name: "a deleted agent's own backup", losses: "db", backups: backups{{node: "dead", claims: "db", byAgent: true}}, prepare: deleted, want: "db=1"},
 		{name: "a till misses what a server had", losses: "db", backups: backups{{node: "old", claims: "db"}}, prepare: onLivingAgent, says: "add --to dead"},
 		{name: "the owner agrees to that", losses: "db", backups: backups{{node: "old", claims: "db"}}, prepare: onLivingAgent, request: Request{To: "dead"}, want: "db=1"},
 		{name: "a till chose the path", losses: "db", backups: backups{dead("db")}, says: "does not keep volumes in", prepare: func(s *shop) {
