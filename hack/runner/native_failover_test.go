@@ -88,6 +88,9 @@ func TestNativeFailover(t *testing.T) {
 		answers(t, office, "kubectl events --for node/aisle-1", "PodsMoved.*default/labels-")
 		answers(t, office, placesOf("queue"), "^aisle-1=False$")
 		showsProblem(t, office, problem.NodeDown, "aisle-1")
+		awaitProblems(t, office, "cairnctl", func(all problem.List) error { // although it has joined by the dead one
+			return unless(!all.Has(problem.RemoteLinkDown), "there are %v", all)
+		})
 	}) && t.Run("it returns", func(t *testing.T) {
 		f.mustStart(f.specs["aisle-1"])
 		shows(t, office, placesOf("labels")+" && "+placesOf("queue"), "^aisle-[23]=True aisle-1=True$")

@@ -151,7 +151,7 @@ func senders(conn *net.UDPConn, id uint16, links []Link) []netip.Addr {
 		}
 		header, err := new(dnsmessage.Parser).Start(packet[:n])
 		answers := err == nil && header.Response && header.ID == id
-		if sender := from.Addr().Unmap(); answers && isNeighbour(sender, links) {
+		if sender := from.Addr().Unmap(); answers && IsNeighbour(sender, links) {
 			found[sender] = true
 		}
 	}
@@ -160,8 +160,8 @@ func senders(conn *net.UDPConn, id uint16, links []Link) []netip.Addr {
 	return all[:min(len(all), maxHosts)]
 }
 
-// isNeighbour reports whether an address is another machine's on one of the links.
-func isNeighbour(a netip.Addr, links []Link) (near bool) {
+// IsNeighbour reports whether an address is another machine's on one of the links.
+func IsNeighbour(a netip.Addr, links []Link) (near bool) {
 	for _, link := range links {
 		for _, network := range link.Networks {
 			if network.Addr() == a {

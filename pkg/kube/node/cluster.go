@@ -90,9 +90,22 @@ func (n *node) newBalancer() (*balancer.Balancer, error) {
 
 // setServers sets the addresses of the API servers.
 func (n *node) setServers(all []string) error {
-	all = n.withJoined(all)
+	links, _ := discovery.Links() // without them the address by which it joined stays
+	if !n.joinedDirectly(all, links) {
+		all = n.withJoined(all)
+	}
 	n.servers.set(all)
 	return n.balancer.Set(all)
+}
+
+// joinedDirectly reports whether the address by which the machine joined, and one of the servers, are on its own network. Then no router
+// hides them, and that address is dead unless the cluster lists it.
+func (n *node) joinedDirectly(servers []string, links []discovery.Link) bool {
+	near := func(address string) bool {
+		a, err := netip.ParseAddrPort(address)
+		return err == nil && discovery.IsNeighbour(a.Addr(), links)
+	}
+	return near(n.Server) && slices.ContainsFunc(servers, near)
 }
 
 // withJoined adds the address by which the machine joined: servers behind a router know only their inner addresses.

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"net/netip"
 	"os"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/cairn-os/cairn/pkg/cluster/discovery"
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 )
 
@@ -47,6 +49,24 @@ func TestWithJoined(t *testing.T) {
 	}
 	if got := (&node{}).withJoined(want); len(got) != 2 {
 		t.Errorf("withJoined on the first server = %v; want what the cluster says", got)
+	}
+}
+
+func TestJoinedDirectly(t *testing.T) {
+	links := []discovery.Link{{Networks: []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}}}
+	for _, tt := range []struct {
+		joined, listed string
+		want           bool
+	}{
+		{"192.168.1.2:6443", "192.168.1.3:6443", true},
+		{"192.168.1.1:6443", "10.0.0.3:6443", false},    // a router forwards the port
+		{"203.0.113.9:6443", "192.168.1.3:6443", false}, // another site has the same private network
+		{"shop.example.com:6443", "192.168.1.3:6443", false},
+	} {
+		n := &node{Options: Options{Server: tt.joined}}
+		if got := n.joinedDirectly([]string{tt.listed}, links); got != tt.want {
+			t.Errorf("joined by %s: joinedDirectly(%s) = %t; want %t", tt.joined, tt.listed, got, tt.want)
+		}
 	}
 }
 
