@@ -32,6 +32,7 @@ const (
 // want is what a Node should have.
 type want struct {
 	server bool
+	member bool // the machine has an identity, which a deletion of the Node must end
 	// declared is what the configuration wants. If it is nil, that is unknown, and what was set before stays.
 	declared *declared.Declaration
 }
@@ -102,7 +103,7 @@ func nodePatch(node *corev1.Node, w want) ([]byte, error) {
 	if len(notes) > 0 {
 		meta["annotations"] = notes
 	}
-	if w.server && !slices.Contains(node.Finalizers, Finalizer) {
+	if (w.server || w.member) && !slices.Contains(node.Finalizers, Finalizer) {
 		meta["finalizers"] = append(slices.Clone(node.Finalizers), Finalizer)
 	}
 	if !sameTaints(taints, node.Spec.Taints) {

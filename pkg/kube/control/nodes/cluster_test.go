@@ -82,8 +82,8 @@ func (w *world) testLabels() {
 	}
 	declare(`{"labels":{"shop":"17","node-role.kubernetes.io/x":"1","cloud.k8s.io/x":"1"},"taints":[{"key":"till","value":"","effect":"NoSchedule"}]}`)
 	w.await("label", func() bool { return w.node("shop-4").Labels["shop"] == "17" })
-	if n := w.node("shop-4"); n.Labels["node-role.kubernetes.io/x"] != "" || n.Labels["cloud.k8s.io/x"] != "" || len(n.Finalizers) > 0 || n.Labels[controlPlaneLabel] != "" {
-		w.t.Errorf("an agent gave itself a role: %v, %v", n.Labels, n.Finalizers)
+	if n := w.node("shop-4"); n.Labels["node-role.kubernetes.io/x"] != "" || n.Labels["cloud.k8s.io/x"] != "" || n.Labels[controlPlaneLabel] != "" {
+		w.t.Errorf("an agent gave itself a role: %v", n.Labels)
 	}
 	w.await("event", func() bool {
 		return strings.Contains(w.told("shop-4", "RestrictedLabel"), "cloud.k8s.io/x, node-role.kubernetes.io/x")
@@ -310,14 +310,23 @@ func (w *world) testAgents() {
 	w.identity("tower", "witness")
 	w.identity("server-without-node", roleServer)
 	end := w.run("shop-1", crash{}, nil)
-	w.await("finalizer", func() bool { return len(w.node("shop-1").Finalizers) == 1 })
-	w.deleteNode("shop-4")
-	w.await("identity gone", func() bool { return !w.knows("shop-4") })
+	w.await("finalizers", func() bool { return len(w.node("shop-1").Finalizers)+len(w.node("shop-4").Finalizers) == 2 })
+	if err := end(); err != nil {
+		w.t.Error(err)
+	}
+	w.deleteNode("shop-4") // and the power fails before a controller has seen it
+	end = w.run("shop-1", crash{}, nil)
+	w.await("identity and Node gone", func() bool { return !w.knows("shop-4") && w.node("shop-4") == nil })
 	if !w.knows("missed") {
 		w.t.Error("the identity of an agent that joined a moment ago is gone")
 	}
 	if err := end(); err != nil {
 		w.t.Error(err)
+	}
+	// A Node has gone without its finalizer.
+	w.identity("shop-5", roleAgent)
+	if err := New(Options{Client: w.admin, Log: slog.New(slog.DiscardHandler)}).reap(w.t.Context(), key{name: "shop-5", gone: "999999999"}); err != nil || w.knows("shop-5") {
+		w.t.Errorf("reap = %v, and the identity is left: %t", err, w.knows("shop-5"))
 	}
 	// A machine that joined with the name since the Node went keeps it.
 	w.identity("shop-6", roleAgent)

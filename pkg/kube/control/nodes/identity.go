@@ -36,6 +36,10 @@ const (
 
 func nodeOf(identity *corev1.Secret) string { return strings.TrimPrefix(identity.Name, identityPrefix) }
 
+func isAgent(identity *corev1.Secret) bool {
+	return identity != nil && string(identity.Data[roleKey]) == roleAgent
+}
+
 // joined returns when the machine got its name.
 func joined(identity *corev1.Secret) time.Time {
 	at, err := time.Parse(time.RFC3339, string(identity.Data[joinedKey]))
@@ -93,7 +97,7 @@ func (c *Controller) exists(ctx context.Context, node string) (bool, error) {
 	return true, nil
 }
 
-// reap deletes the identity of an agent whose Node was deleted, unless a machine joined with the name since.
+// reap deletes the identity of an agent whose Node went without the finalizer, unless a machine joined with the name since.
 func (c *Controller) reap(ctx context.Context, k key) error {
 	delete(c.said, k.name)
 	if there, err := c.exists(ctx, k.name); err != nil || there {

@@ -16,7 +16,8 @@
 // The controller skips steps that are already done. The server that is removed loses its store in step 2, and cannot do the
 // others. So its controller ends with ErrHandOver, and that of another server continues. It does not matter whether the machine runs.
 //
-// An agent has no finalizer. The controller deletes its Secret when its Node is deleted, or some minutes later if it missed that.
+// An agent needs only steps 3 and 4. It has the finalizer too, or a power cut right after the deletion would leave it a member. A kubelet
+// can remove that, so the controller also deletes the Secret of an agent whose Node has gone.
 package nodes
 
 import (
@@ -42,7 +43,7 @@ import (
 )
 
 const (
-	// Finalizer is on the Nodes of servers.
+	// Finalizer is on the Nodes of servers and agents.
 	Finalizer = "cairn-os.io/member"
 
 	// component is the name of this controller in Events.

@@ -38,7 +38,8 @@ func (c *Controller) reconcile(ctx context.Context, k key) error {
 
 // apply sets the labels and taints that the machine declared.
 func (c *Controller) apply(ctx context.Context, node *corev1.Node) error {
-	w := want{server: c.role(node.Name) == roleServer}
+	role := c.role(node.Name)
+	w := want{server: role == roleServer, member: role != ""}
 	if text, ok := node.Annotations[declared.Annotation]; ok {
 		d, err := declared.Parse(text)
 		if err != nil {
@@ -94,12 +95,14 @@ func (c *Controller) remove(ctx context.Context, node *corev1.Node) error {
 	if !slices.Contains(node.Finalizers, Finalizer) {
 		return nil // reap deletes its identity later
 	}
-	if err := c.mayGo(ctx, node); err != nil {
-		return err
-	}
 	identity, err := c.identity(ctx, node.Name)
 	if err != nil {
 		return err
+	}
+	if !isAgent(identity) {
+		if err := c.mayGo(ctx, node); err != nil {
+			return err
+		}
 	}
 	// If another machine has joined with the name since, it must stay. The store removed the old member when it admitted the new
 	// one.
@@ -116,13 +119,13 @@ func (c *Controller) remove(ctx context.Context, node *corev1.Node) error {
 	if err := c.patch(ctx, node, patch); err != nil {
 		return err
 	}
-	c.o.Log.Info("server removed", "node", node.Name)
+	c.o.Log.Info("machine removed", "node", node.Name)
 	return nil
 }
 
 // removeMachine removes the machine's member from the store, and then its identity from the cluster.
 func (c *Controller) removeMachine(ctx context.Context, node *corev1.Node, identity *corev1.Secret) error {
-	if c.o.Store != nil {
+	if c.o.Store != nil && !isAgent(identity) {
 		if err := c.removeMember(ctx, node); err != nil {
 			return err
 		}
