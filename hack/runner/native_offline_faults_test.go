@@ -143,7 +143,7 @@ func (s offlineShop) testNodeRestarts(t *testing.T) {
 }
 
 func (s offlineShop) testChangesFollow(t *testing.T) {
-	ledger := does(t, s.till1, "crictl ps -q --name ledger")
+	ledger, returned := does(t, s.till1, "crictl ps -q --name ledger"), time.Now().UTC().Format(time.RFC3339)
 	s.mustStart(s.specs["depot"])
 	shows(t, s.till1, "crictl ps -q --name 'mover|offer' | wc -l", "^0$")
 	for _, moved := range []string{"mover", "offer"} {
@@ -156,6 +156,9 @@ func (s offlineShop) testChangesFollow(t *testing.T) {
 		}
 	}
 	answers(t, s.till1, "crictl ps -q --name ledger", "^"+ledger+"$")
+	if since := does(t, s.office, `kubectl get node aisle-2 -o jsonpath='{.status.conditions[?(@.type=="Ready")].lastTransitionTime}'`); since >= returned {
+		t.Errorf("aisle-2 has served all the time, but is Ready only since %s; the server returned at %s", since, returned)
+	}
 	s.sellsAgain(t)
 }
 

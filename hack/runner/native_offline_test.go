@@ -115,7 +115,7 @@ func (s offlineShop) testPowerCut(t *testing.T) {
 // knownRefusals are the requests that pods start without, though they get 503.
 var knownRefusals = []string{
 	"create events", "patch events", "create nodes", "patch nodes", "patch nodes/status", "get leases", "create leases", "update leases",
-	"get csinodes", "get pods", "patch pods/status", "delete pods",
+	"get pods", "patch pods/status", "delete pods",
 	"list podcertificaterequests", "watch podcertificaterequests", "deletecollection resourceslices",
 }
 

@@ -31,6 +31,9 @@ const (
 	serverInterval = 2 * time.Second
 	// lossPatience is how long the servers may be away before the node's network gets the stand-in.
 	lossPatience = 10 * time.Second
+	// csiNodeTime lets the kubelet write its CSINode before it can write its Node. Otherwise it would report that as not Ready, and load
+	// balancers would drop a machine that serves.
+	csiNodeTime = 3 * time.Second
 )
 
 // Options say what the node is, and how it learns of its servers.
@@ -171,7 +174,8 @@ func (k *Keeper) startOffline(ctx context.Context, r record) error {
 		case <-ctx.Done():
 			return nil
 		case <-k.Admitted:
-			if k.endReplaced(ctx, shown, kubelet.show); ctx.Err() != nil {
+			k.endReplaced(ctx, shown, kubelet.show)
+			if retry.Pause(ctx, csiNodeTime) != nil {
 				return nil
 			}
 			k.Log.Info("a server answers: the node leaves its record")

@@ -115,12 +115,14 @@ func TestStandInAnswers(t *testing.T) {
 	}
 
 	second := func(_ any, err error) error { return err }
+	if err := second(client.StorageV1().CSINodes().Get(ctx, "till", metav1.GetOptions{})); err != nil {
+		t.Errorf("a CSINode: %v; want the real server's answer", err)
+	}
 	for what, err := range map[string]error{
 		"an unknown Secret":    second(core.Secrets("shop").Get(ctx, "other", metav1.GetOptions{})),
 		"all pods":             second(core.Pods("").List(ctx, metav1.ListOptions{})),
 		"another node's pods":  second(core.Pods("").List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=other"})),
 		"an unknown field":     second(core.Services("").List(ctx, metav1.ListOptions{FieldSelector: "spec.type=NodePort"})),
-		"a CSINode":            second(client.StorageV1().CSINodes().Get(ctx, "till", metav1.GetOptions{})),
 		"a pod's status":       second(core.Pods("shop").UpdateStatus(ctx, &corev1.Pod{ObjectMeta: meta("own")}, metav1.UpdateOptions{})),
 		"a pod's deletion":     core.Pods("shop").Delete(ctx, "own", metav1.DeleteOptions{}),
 		"the server's version": second(client.Discovery().ServerVersion()),

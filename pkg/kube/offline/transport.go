@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"strings"
 	"sync"
 
 	"k8s.io/client-go/rest"
@@ -60,7 +61,12 @@ type transport struct {
 }
 
 // RoundTrip tries the socket first with a connection of its own, because a request that fails has lost its body.
+//
+// The CSINode is always the servers' matter. The kubelet asks for it each second, and calls its Node not Ready until it has written it.
 func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if strings.HasPrefix(r.URL.Path, "/apis/storage.k8s.io/v1/csinodes") {
+		return t.servers.RoundTrip(r)
+	}
 	probe, err := t.dial(r.Context(), "", "")
 	if err != nil {
 		return t.servers.RoundTrip(r)
