@@ -40,7 +40,8 @@ func (c *Controller) followRename(ctx context.Context, node *corev1.Node) error 
 	if c.listening[node.Name].IsZero() {
 		c.listening[node.Name] = c.o.Now()
 	}
-	if c.o.Now().Sub(c.listening[node.Name]) < silence {
+	mayLive := func(former join.FormerName) bool { return !slices.Contains(c.o.Predecessors, former.Identity) } // the promotion has checked those
+	if slices.ContainsFunc(record.Former, mayLive) && c.o.Now().Sub(c.listening[node.Name]) < silence {
 		return errAgain
 	}
 	ctx, cancel := context.WithTimeout(ctx, renameLimit)
