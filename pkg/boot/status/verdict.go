@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,6 +60,11 @@ func (s *Status) Conclude(now time.Time, reported ...problem.Problem) {
 	d := diagnosis{Status: *s, now: now}
 	for _, check := range []func(){d.idle, d.disks, d.drivers, d.network, d.servers, d.processes, d.store, d.node, d.checks, d.settings, d.upgrades, d.backups} {
 		check()
+	}
+	if problem.List(reported).Has(problem.RunsOffline) { // then the node is not ready until a server returns, and waiting does not help
+		d.found = slices.DeleteFunc(d.found, func(p problem.Problem) bool {
+			return p.Code == problem.ProcessStarting && p.Object == Process{Name: "node"}.object()
+		})
 	}
 	s.Problems = append(d.found, reported...).Continuing(s.Problems).Sorted()
 	s.Verdict = new(VerdictOf(s.Problems, now))

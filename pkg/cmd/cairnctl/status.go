@@ -55,12 +55,16 @@ func printStatus(w io.Writer, st status.Status, verbose bool) error {
 		fmt.Fprintf(w, "%s [%s]\n", st.Verdict, st.Verdict.Code)
 		others = others[1:]
 	}
+	hidden := 0
 	for i, p := range others {
-		if i == briefProblems && !verbose {
-			fmt.Fprintf(w, "and %d more; `cairnctl status --verbose` shows all\n", len(others)-i)
-			break
+		if verbose || i < briefProblems || p.Code == problem.RunsOffline { // which alone says that the pods run
+			fmt.Fprintf(w, "%s: %s [%s]\n", p.Severity, p, p.Code)
+		} else {
+			hidden++
 		}
-		fmt.Fprintf(w, "%s: %s [%s]\n", p.Severity, p, p.Code)
+	}
+	if hidden > 0 {
+		fmt.Fprintf(w, "and %d more; `cairnctl status --verbose` shows all\n", hidden)
 	}
 	if st.Config != nil && st.Config.Problem != "" {
 		fmt.Fprintf(w, "\nWRONG CONFIGURATION\n%s\n", st.Config.Problem)

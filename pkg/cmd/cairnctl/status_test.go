@@ -55,3 +55,19 @@ func TestAlarmAgreesWithVerdict(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusSaysThatPodsRunOffline(t *testing.T) {
+	st := status.Status{Processes: []status.Process{{Name: "node", State: "starting"}}}
+	reported := problem.List{problem.RunsOffline.New("", "runs 2 pods")}
+	for _, pod := range strings.Fields("a b c d e f g") {
+		reported = append(reported, problem.PodWaitsForServer.New("Pod "+pod, "it waits"))
+	}
+	st.Conclude(time.Now(), reported...)
+	var out strings.Builder
+	if err := printStatus(&out, st, false); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); !strings.Contains(text, "[RunsOffline]\nand 2 more") || st.Problems.Has(problem.ProcessStarting) {
+		t.Errorf("want RunsOffline, and no process that starts:\n%s", text)
+	}
+}

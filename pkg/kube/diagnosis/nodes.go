@@ -40,7 +40,7 @@ func (v view) ofNode(n *corev1.Node) problem.List {
 		return pressures(n)
 	case !isReady(n):
 		return problem.List{problem.NodeDown.New("Node "+n.Name, "it is not Ready").From(readiness(n).LastTransitionTime.Time).
-			WithRemedy("Switch it on, and check its network. If it is gone for good, run `kubectl delete node %s`.", n.Name)}
+			WithRemedy("Switch it on, and check its network. If it is gone for good, see `cairnctl help dead-machine`, and run `kubectl delete node %s`.", n.Name)}
 	}
 	return append(pressures(n), reportedBy(n)...)
 }

@@ -180,7 +180,7 @@ func TestOtherMachines(t *testing.T) {
 		"warning ProcessStopped Node till: process dns: it was stopped. On till: Start it.",
 		"error VolumeMissing Node till: shop/sales is missing. On till: Run `cairnctl volumes create-empty shop/sales`.",
 		"warning OfALaterRelease Node till: new [2J. On till: Upgrade.",
-		"warning NodeDown Node dead: it is not Ready. Switch it on, and check its network. If it is gone for good, run `kubectl delete node dead`.",
+		"warning NodeDown Node dead: it is not Ready. Switch it on, and check its network. If it is gone for good, see `cairnctl help dead-machine`, and run `kubectl delete node dead`.",
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("problems (-want +got):\n%s", diff)
