@@ -23,9 +23,13 @@ func asker(name, role, node, service string) string {
 // TestVMOffline has two tills meet without a server, over WireGuard and under a NetworkPolicy. The build machine's kernel may have
 // neither. One till dies before the server, and the cluster deletes its pods. It boots alone, and the other one never restarts.
 func TestVMOffline(t *testing.T) {
-	lane.Long(t, 10, lane.VM)
+	lane.Long(t, 15, lane.VM)
 	spec := first("stockroom", "10.88.0.128")
 	spec.config = strings.Replace(spec.config, "{", "{taints: ['spare=true:NoSchedule'], cluster: {flannel: wireguard, disable: [traefik, metrics-server]}, ", 1)
+	// The bridge goes with the server. Without this route, the tills' packets for it would then leave the build machine.
+	route := "unreachable " + mustPrefix(spec.address).Masked().String() + " metric 9999"
+	must(t, hostShell("ip route replace "+route))
+	t.Cleanup(func() { must(t, hostShell("ip route delete "+route)) })
 	f, wire := newFleet(t, spec), vm.NewWire(func([]byte) {})
 	url, office := f.mustStart(spec).API(), f.at(spec.name)
 	newTill := func(name, address string) *VM {
