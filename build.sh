@@ -26,8 +26,8 @@ usage() {
 }
 
 packages=(
-	autoconf automake bc bison build-essential ca-certificates cpio debian-archive-keyring dosfstools dpkg-dev
-	e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev liblz4-dev libseccomp-dev libsqlite3-dev
+	autoconf automake bc bison build-essential ca-certificates cloud-image-utils cpio debian-archive-keyring
+	dosfstools dpkg-dev e2fsprogs flex git golang-go iproute2 iptables kmod libelf-dev liblz4-dev libseccomp-dev libsqlite3-dev
 	libssl-dev libtool libuv1-dev mtools nftables ovmf pkg-config xz-utils zstd
 )
 case " $* " in *" arm"* | *" all "* | " test "*) packages+=( # for ARM

@@ -272,7 +272,7 @@ func (pc stolenPC) testSeed(t *testing.T) {
 	must(t, imagefile.WriteAt(pc.Disk(), partition.RootB, []byte(partition.Parked+"\x00"), 0))
 	thiefsCD := []string{"-drive", "if=none,id=cd,media=cdrom,file=" + cd(t, commands), "-device", "ide-cd,drive=cd"}
 	pc.start(t, thiefsCD)
-	pc.sees(t, byTPM, `images skipped`, `data sources skipped`, `seed backup skipped`, booted)
+	pc.sees(t, byTPM, `images skipped`, `data sources skipped`, `cidata skipped`, `seed backup skipped`, booted)
 	pc.hasSale(t)
 	showsStatus(t, pc, `seed/config.yaml" is not read`)
 	fails(t, pc, "ls /run/stolen", `No such file`)

@@ -134,6 +134,7 @@ func (m *merger) read(s Source) (err error) {
 	}
 	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil, strict: m.owners && !s.Accepted}
 	r.k3os = !r.cairn && get(root, "k3os") != nil
+	root = r.fromCloudInit(s, root)
 	r.respell(root)
 	tree := r.object(root, reflect.TypeFor[Config](), "")
 	if s.Name == CommandLineName {

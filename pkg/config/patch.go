@@ -35,12 +35,12 @@ func Patch(below []Source, base, snippet Source) (Patched, error) {
 	case len(alone.problems) > 0:
 		return Patched{}, alone.sorted(alone.problems)
 	}
-	into, err := editable(base)
+	into, _, err := editable(base)
 	if err != nil {
 		return Patched{}, err
 	}
-	from, _ := editable(snippet) // it has been read above
-	var p Patched
+	from, leftOut, _ := editable(snippet) // it has been read above
+	p := Patched{Warnings: leftOut}
 	if alone.k3os[snippet.Name] { // what k3OS ignored would be an error in another file
 		from, p.Warnings = alone.root, alone.sorted(alone.warnings)
 		walk(from, func(n *yaml.Node) { n.HeadComment = "" })
@@ -62,25 +62,28 @@ func merged(sources []Source) *merger {
 	return m
 }
 
-// editable returns the tree of a config file with its comments. It has nothing that only a file without "cairn:" may have.
-func editable(s Source) (*yaml.Node, error) {
+// editable returns the tree of a config file with its comments. It has nothing that only a file without "cairn:" may have, and none
+// of cloud-init's keys. The warnings are about those.
+func editable(s Source) (_ *yaml.Node, warnings Problems, _ error) {
 	root, err := document(s.Name, s.Data)
 	if errors.Is(err, ErrNoConfig) {
-		return &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}, nil
+		return &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"}, nil, nil
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if at := index(root, "k3OS"); at >= 0 {
 		root.Content[at].Value = "k3os"
 	}
 	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil}
 	r.k3os = !r.cairn && get(root, "k3os") != nil
+	root = r.fromCloudInit(s, root)
+	warnings = r.warnings
 	r.respell(root)
 	if !r.cairn && !r.k3os {
 		walk(root, dropEmpty)
 	}
-	return root, nil
+	return root, warnings, nil
 }
 
 func dropEmpty(n *yaml.Node) {

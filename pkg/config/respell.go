@@ -7,7 +7,24 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/cairn-os/cairn/pkg/config/nocloud"
+	"github.com/cairn-os/cairn/pkg/usertext"
 )
+
+// fromCloudInit returns root in Cairn's keys if s is one of cloud-init's files.
+func (r *reader) fromCloudInit(s Source, root *yaml.Node) *yaml.Node {
+	root, notes := nocloud.Translate(s.Name, usertext.Decode(s.Data), root)
+	for _, note := range notes {
+		p := Problem{File: r.file, Line: note.Line, Path: note.Path, Message: note.Message}
+		if note.Refused {
+			r.problems = append(r.problems, p)
+		} else {
+			r.warnings = append(r.warnings, p)
+		}
+	}
+	return root
+}
 
 // respell rewrites what k3OS and cloud-init write in another way, before the reader checks the config file.
 func (r *reader) respell(root *yaml.Node) {
@@ -99,7 +116,7 @@ func (r *reader) users(root *yaml.Node) {
 	}
 	users.Content = slices.DeleteFunc(users.Content, func(user *yaml.Node) bool {
 		own := slices.Concat(entries(get(user, "ssh_authorized_keys")), entries(get(user, "ssh-authorized-keys")))
-		if len(own) == 0 || !administrator(user) {
+		if len(own) == 0 || !nocloud.Administrator(user) {
 			return false
 		}
 		r.warn(user, "users", "Cairn has only the user root: this user's keys let root in, and the rest is ignored")
@@ -112,22 +129,4 @@ func (r *reader) users(root *yaml.Node) {
 	if len(users.Content) == 0 {
 		take(root, "users")
 	}
-}
-
-// mayDoAll matches a rule of sudoers(5) that allows every command as root.
-var mayDoAll = compiled(`^\s*ALL\s*=\s*(\((ALL|root)(:\w+)?\))?\s*(NOPASSWD:)?\s*ALL\s*$`)
-
-// administrator reports whether a user of cloud-init is root, or may become root.
-func administrator(user *yaml.Node) (yes bool) {
-	for key, words := range map[string][]string{"name": {"root", "rancher"}, "groups": {"sudo", "wheel", "admin"}, "sudo": nil} {
-		if value := get(user, key); value != nil {
-			walk(value, func(n *yaml.Node) {
-				yes = yes || key == "sudo" && mayDoAll().MatchString(n.Value)
-				for word := range strings.FieldsFuncSeq(n.Value, func(r rune) bool { return r == ',' || r == ' ' }) {
-					yes = yes || slices.Contains(words, word)
-				}
-			})
-		}
-	}
-	return yes
 }

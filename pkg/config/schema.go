@@ -71,6 +71,8 @@ var elsewhere = map[string]string{
 	"mode":      "the disk decides what is started; to install, see `cairnctl help install`",
 	"users":     "Cairn has only the user root; give its keys as ssh_authorized_keys",
 	"fqdn":      "the machine has one name; give it as hostname",
+	"ethernets": "cloud-init's network settings are read only from a file named network-config",
+	"packages":  "Cairn installs no packages; below a first line #cloud-config, such keys of cloud-init only cause a warning",
 	"force_efi": "every installed disk starts by BIOS and by UEFI",
 	"iso_url":   "the running system installs itself",
 }

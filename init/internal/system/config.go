@@ -156,8 +156,8 @@ func wantedInstall(l loaded, disk string) config.Install {
 // readDataSources copies the config file of a CD to the data partition, where it stays when the CD is taken out.
 func (m *machine) readDataSources(ctx context.Context) error {
 	all, _, err := sources.Find("/", m.opt.Line)
-	all = slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == sources.UserData }) // a CD cannot ask for itself
-	if !slices.Contains(config.Salvage(all).Cairn.DataSources, config.DataCD) {
+	all = slices.DeleteFunc(all, func(s config.Source) bool { return s.Name == sources.UserData })
+	if !namesCD(all) {
 		if _, missing := os.Lstat(sources.UserData); errors.Is(missing, fs.ErrNotExist) {
 			return nil
 		}

@@ -64,11 +64,15 @@ func (m *machine) seedToEncrypt() *config.Config {
 	if len(paths) == 0 {
 		return nil
 	}
-	seed, err := config.ReadSource(paths[0])
-	if err != nil {
-		return nil // the phase "config" reports it
+	var all []config.Source
+	for _, path := range append(sources.Imaged(sources.System), paths[0]) {
+		s, err := config.ReadSource(path)
+		if err != nil {
+			return nil // the phase "config" reports it
+		}
+		all = append(all, s)
 	}
-	c, _, err := config.Merge([]config.Source{seed, config.CommandLine(m.opt.Line)})
+	c, _, err := config.Merge(append(all, config.CommandLine(m.opt.Line)))
 	if err != nil || !c.Cairn.Encryption.Wanted() || wantedInstall(loaded{config: c}, m.data.disk).Wanted() {
 		return nil
 	}
@@ -114,7 +118,7 @@ func (d *dataPartition) inUse() error {
 // leftByIdleBoots are the files and folders that a machine writes although its configuration is wrong. They are nobody's data.
 var leftByIdleBoots = []string{
 	"/var/log", layout.StateDir + "/ssh", "/" + hostnameFile, "/" + machineIDFile, leaseDir, repairsFile,
-	clockfile.Path, crashlog.Kept, logfile.PreviousDir, sources.AccessFile, provision.Written,
+	clockfile.Path, crashlog.Kept, logfile.PreviousDir, sources.AccessFile, sources.VolumeCopy, provision.Written,
 }
 
 // firstData returns the path of a file on the data partition that formatting must not destroy, or "".
@@ -234,11 +238,18 @@ func copySeed(to, system string) error {
 	if err := os.MkdirAll(filepath.Join(to, "seed"), 0o700); err != nil {
 		return err
 	}
-	for name, from := range map[string]string{
-		"seed/config.yaml":      sources.Seeds(system)[0],
+	seed := sources.Seeds(system)[0]
+	files := map[string]string{
+		"seed/config.yaml":      seed,
 		partition.SeedBackup:    filepath.Join(system, partition.SeedBackup),
 		partition.SeedBackupKey: filepath.Join(system, partition.SeedBackupKey),
-	} {
+	}
+	for _, path := range sources.Imaged(system) {
+		if path != seed {
+			files[filepath.Base(path)] = path
+		}
+	}
+	for name, from := range files {
 		data, err := os.ReadFile(from)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -36,13 +36,14 @@ func TestFirstData(t *testing.T) {
 func TestCopySeed(t *testing.T) {
 	system, inside := t.TempDir(), t.TempDir()
 	files := fstest.MapFS{"user-data": {Data: []byte("seed")}, "seed/backup.key": {Data: []byte("key")}, "seed/images/app.tar": {Data: []byte("image")}}
+	files["network-config"] = &fstest.MapFile{Data: []byte("wifi")}
 	if err := os.CopyFS(system, files); err != nil {
 		t.Fatal(err)
 	}
 	if err := copySeed(inside, system); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"seed/config.yaml": "seed", "seed/backup.key": "key", "seed/images/app.tar": "image"} {
+	for name, want := range map[string]string{"seed/config.yaml": "seed", "seed/backup.key": "key", "seed/images/app.tar": "image", "network-config": "wifi"} {
 		if got, err := os.ReadFile(filepath.Join(inside, name)); string(got) != want {
 			t.Errorf("%s = %q, %v; want %q", name, got, err, want)
 		}

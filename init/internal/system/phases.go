@@ -84,6 +84,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "crash logs", Run: m.keepCrashLogs, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "etc", Run: mountEtc, Timeout: 30 * time.Second},
 		{Name: "data sources", Run: m.readDataSources, Timeout: time.Minute, Policy: sequence.Report, RunWhen: obeysOutside},
+		{Name: "cidata", Run: m.readCIData, Timeout: time.Minute, Policy: sequence.Report, RunWhen: obeysOutside},
 		{Name: "migration", Run: m.migrate, Timeout: 5 * time.Minute},
 		{Name: "config", Run: m.loadConfig, Timeout: time.Minute},
 		{Name: "sealing", Run: m.keepSealed, Timeout: 5 * time.Minute, Policy: sequence.Report, RunWhen: encrypted},

@@ -89,7 +89,7 @@ func run(root string, logf Logf, s steps) error {
 		}
 	}
 	keep := []string{"lost+found", "lib/cairn/reset", "lib/cairn/encryption"} // an encrypted machine has its keys and its seed there
-	keep = append(keep, strings.TrimPrefix(sources.AccessFile, "/var/"))
+	keep = append(keep, strings.TrimPrefix(sources.AccessFile, "/var/"), strings.TrimPrefix(sources.VolumeCopy, "/var/"))
 	what := "everything on the data partition is removed"
 	if r.KeepConfig {
 		keep = append(keep, "lib/cairn/config.yaml", "lib/cairn/config.d", "lib/cairn/config")

@@ -16,7 +16,7 @@ import (
 // files are what a machine has on its data partition; a name that ends in / is a directory.
 var files = []string{
 	"lost+found/#12", "lib/cairn/config.yaml", "lib/cairn/config.d/a.yaml", "lib/cairn/config.d/b/c.yaml", "lib/cairn/config/generations/000001.json",
-	"lib/cairn/config/access.json", "lib/cairn/config/restored.yaml", "lib/cairn/config/user-data",
+	"lib/cairn/config/access.json", "lib/cairn/config/cidata/user-data", "lib/cairn/config/restored.yaml", "lib/cairn/config/user-data",
 	"lib/cairn/node/identity.pem", "lib/cairn/node/membership.json", "lib/cairn/server/tls/server-ca.pem", "lib/cairn/store/member/data",
 	"lib/cairn/hostname", "lib/kubelet/pods/1/volumes/x", "lib/cairn/node/joining",
 	// Of the pod network and the machine's. What these make besides is in the kernel, or in /etc and /run, which no boot keeps.
@@ -66,11 +66,12 @@ func left(t *testing.T, root string) []string {
 func wantLeft(keepConfig bool) []string {
 	if keepConfig {
 		return []string{
-			"lib/cairn/config/access.json", "lib/cairn/config/generations/000001.json", "lib/cairn/config/restored.yaml", "lib/cairn/config/user-data",
+			"lib/cairn/config/access.json", "lib/cairn/config/cidata/user-data",
+			"lib/cairn/config/generations/000001.json", "lib/cairn/config/restored.yaml", "lib/cairn/config/user-data",
 			"lib/cairn/config.d/a.yaml", "lib/cairn/config.d/b/c.yaml", "lib/cairn/config.yaml", "lost+found/#12",
 		}
 	}
-	return []string{"lib/cairn/config/access.json", "lost+found/#12"}
+	return []string{"lib/cairn/config/access.json", "lib/cairn/config/cidata/user-data", "lost+found/#12"}
 }
 
 func TestRun(t *testing.T) {
@@ -197,7 +198,7 @@ func TestStubborn(t *testing.T) {
 	if !errors.Is(err, fs.ErrPermission) {
 		t.Errorf("Run = %v; want why it is not complete", err)
 	}
-	if diff := cmp.Diff([]string{"home/user/secret", "lib/cairn/config/access.json", "lib/cairn/reset", "lost+found/#12"}, left(t, root)); diff != "" {
+	if diff := cmp.Diff([]string{"home/user/secret", "lib/cairn/config/access.json", "lib/cairn/config/cidata/user-data", "lib/cairn/reset", "lost+found/#12"}, left(t, root)); diff != "" {
 		t.Error(diff)
 	}
 	if !slices.Contains(told, "FACTORY RESET: everything on the data partition is removed") {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
@@ -37,7 +38,7 @@ func OwnDisk(name string) (Disk, error) {
 func (d Disk) EraseSeed() error {
 	seed := filepath.Join(d.System.Path, "seed")
 	entries, _ := os.ReadDir(seed) // none if the folder is missing
-	paths := sources.Seeds(d.System.Path)
+	paths := slices.Concat(sources.Seeds(d.System.Path), sources.Imaged(d.System.Path))
 	for _, e := range entries {
 		paths = append(paths, filepath.Join(seed, e.Name()))
 	}

@@ -17,8 +17,10 @@ import (
 
 const checkLong = `Check a machine's configuration as its boot would. The command prints every problem as file:line: path: what is wrong.
 
-Several files are the sources of one machine, and later ones win. On a machine, give no file to check what its next boot
-will read. The command sends nothing anywhere, so you can run it on a workstation.`
+Several files are the sources of one machine, and later ones win. cloud-init's network-config and meta-data must have these
+names. On a machine, give no file to check what its next boot will read.
+
+The command sends nothing anywhere, so you can run it on a workstation.`
 
 // checked is the result of "config check".
 type checked struct {

@@ -105,7 +105,8 @@ func loadAccess(root string) (a access) {
 // fromOutside reports whether the source with that name has come to the machine: as its seed, command line, CD or backup.
 func fromOutside(root, name string) bool {
 	seedRoot := SeedRoot(root) + string(filepath.Separator)
-	return strings.HasPrefix(name, seedRoot) || slices.Contains([]string{config.CommandLineName, filepath.Join(root, Restored), filepath.Join(root, UserData)}, name)
+	return strings.HasPrefix(name, seedRoot) || FromVolume(root, name) ||
+		slices.Contains([]string{config.CommandLineName, filepath.Join(root, Restored), filepath.Join(root, UserData)}, name)
 }
 
 // KeepAccess notes the credentials of c, which the machine has accepted from the sources all.

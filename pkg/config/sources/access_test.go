@@ -16,8 +16,8 @@ import (
 
 const seedFile = System + "/seed/config.yaml"
 
-// boot writes files below root, removes those without a text, and returns the credentials with which the machine then runs.
-func boot(t *testing.T, root string, files map[string]string) string {
+// write writes files below root, and removes those without a text.
+func write(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
 		err := errors.Join(os.MkdirAll(filepath.Dir(root+name), 0o700), os.RemoveAll(root+name))
@@ -28,6 +28,12 @@ func boot(t *testing.T, root string, files map[string]string) string {
 			t.Fatal(err)
 		}
 	}
+}
+
+// boot writes files, and returns the credentials with which the machine then runs.
+func boot(t *testing.T, root string, files map[string]string) string {
+	t.Helper()
+	write(t, root, files)
 	all, _, err := Find(root, cmdline.Line{})
 	c, _, wrong := config.Merge(all)
 	if err := errors.Join(err, wrong); err != nil {

@@ -137,7 +137,11 @@ func find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 	}
 	add(filepath.Join(root, Restored))
 	seedRoot := SeedRoot(root)
-	seeds := Seeds(seedRoot)
+	imaged := Imaged(seedRoot)
+	for _, path := range slices.Concat(imaged, NoCloud(filepath.Join(root, VolumeCopy))) {
+		add(path)
+	}
+	seeds := slices.DeleteFunc(Seeds(seedRoot), func(path string) bool { return slices.Contains(imaged, path) })
 	for i, path := range seeds {
 		switch {
 		case i == 0 && path != filepath.Join(seedRoot, "seed/config.yaml"):
@@ -179,7 +183,7 @@ func find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 
 // outsideWarnings names what somebody has put on the CAIRN_SYS of an encrypted machine.
 func outsideWarnings(system string) (warnings []string) {
-	paths := slices.Concat(Seeds(system), files(filepath.Join(system, "seed")), files(filepath.Join(system, "seed/images")))
+	paths := slices.Concat(Seeds(system), Imaged(system), files(filepath.Join(system, "seed")), files(filepath.Join(system, "seed/images")))
 	for _, path := range slices.Compact(slices.Sorted(slices.Values(paths))) {
 		warnings = append(warnings, fmt.Sprintf("%q is not read: an encrypted machine obeys nothing outside of its encrypted partition", path))
 	}
