@@ -17,7 +17,7 @@ func (r *reader) fromCloudInit(s Source, root *yaml.Node) *yaml.Node {
 	root, notes := nocloud.Translate(s.Name, usertext.Decode(s.Data), root)
 	for _, note := range notes {
 		p := Problem{File: r.file, Line: note.Line, Path: note.Path, Message: note.Message}
-		if note.Refused {
+		if note.Refused && !s.Accepted { // earlier releases ignored most keys of an administrator
 			r.problems = append(r.problems, p)
 		} else {
 			r.warnings = append(r.warnings, p)

@@ -156,6 +156,7 @@ config:
 	{"a guest gets nothing", nocloud.UserData, head + `users:
 - {name: guest, sudo: "ALL=(ALL) /bin/ls", ssh_authorized_keys: [KEY], lock_passwd: false, plain_text_passwd: guest}
 chpasswd: {users: [{name: guest, password: guest, type: text}]}`, "{}", "users[0] chpasswd.users[0].password"},
+	{"keys that ask for nothing", nocloud.UserData, head + "mounts: []\npackages: []\npackage_update: false", "{}", ""},
 	{"a locked password", nocloud.UserData, head + "users: [{name: root, passwd: HASH}]", "{}", ""},
 	{"root's password wins", nocloud.UserData, head + "password: a\nchpasswd: {list: ['root:b', 'root:RANDOM']}", "cairn: {password: b}", "password chpasswd.list[1]"},
 	{"commands", nocloud.UserData, head + "runcmd: [[sh, -c, \"echo 'a' > b\"], 'setupcon x; own']\nwrite_files: [{path: /etc/motd, content: a b, append: true, permissions: 0644}]",
@@ -221,6 +222,14 @@ func TestRefused(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%s with %q: %v; want %q, and no secret", tt.file, tt.text, err, tt.want)
 		}
+	}
+}
+
+func TestAcceptedFileKeepsWorking(t *testing.T) {
+	all := source("seed", head+"users: [{name: root, expiredate: 2040-01-01, ssh_authorized_keys: [KEY]}]")
+	all[0].Accepted = true
+	if c, _, err := config.Merge(all); err != nil || len(c.SSHAuthorizedKeys) != 1 || len(config.Warnings(all)) != 1 {
+		t.Errorf("Merge = %+v, %v; want the key, and a warning", c, err)
 	}
 }
 

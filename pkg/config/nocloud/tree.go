@@ -19,6 +19,11 @@ func (v value) given() bool {
 	return v.Node != nil && (v.Kind != yaml.ScalarNode || v.ShortTag() != "!!null" && v.Value != "")
 }
 
+// asks reports whether v asks for something: it is given, and neither false nor without entries.
+func (v value) asks() bool {
+	return v.given() && !v.off() && (v.Kind == yaml.ScalarNode || len(v.Content) > 0)
+}
+
 // text returns "" for all but a scalar.
 func (v value) text() string {
 	if !v.given() {

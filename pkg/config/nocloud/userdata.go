@@ -65,14 +65,14 @@ func (t *translator) userData(o object) {
 	}
 	for _, g := range meaningless {
 		for _, key := range strings.Fields(g.keys) {
-			if v := o.take(key); v.given() && !v.off() {
+			if v := o.take(key); v.asks() {
 				t.warn(v, "ignored: "+g.why)
 			}
 		}
 	}
 	for _, g := range unsafe {
 		for _, key := range strings.Fields(g.keys) {
-			if v := o.take(key); v.given() {
+			if v := o.take(key); v.asks() {
 				t.refuse(v, g.why)
 			}
 		}
