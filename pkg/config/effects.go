@@ -11,6 +11,7 @@ import (
 var unread = [][2]string{
 	{"/etc/connman/", "use cairn.network"}, {connmanDir + "/", "use cairn.network"}, {"/etc/network/", "use cairn.network"},
 	{"/etc/netplan/", "use cairn.network"}, {"/etc/resolv.conf", "use cairn.network.nameservers"}, {"/etc/wpa_supplicant", "use cairn.wifi"},
+	{"/etc/systemd/network/", "use cairn.network"}, {"/etc/NetworkManager/", "use cairn.network"},
 	{"/etc/init.d/", "run it as a pod, or by run_cmd"}, {"/etc/local.d/", "run it by run_cmd"}, {"/etc/systemd/", "run it as a pod, or by run_cmd"},
 	{"/etc/conf.d/", "Cairn has no OpenRC"}, {"/etc/rc.conf", "Cairn has no OpenRC"}, {"/etc/udev/", "see `cairnctl help devices`"},
 	{"/etc/cron", "use a CronJob"}, {"/etc/periodic/", "use a CronJob"}, {"/var/spool/cron/", "use a CronJob"},

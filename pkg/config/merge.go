@@ -111,12 +111,17 @@ type merger struct {
 	k3sValues int                   // how many values the arguments of k3s had so far
 	problems  Problems
 	warnings  Problems
+
+	// fromKairos, which only Migrate sets, translates the tree of a source with neither cairn: nor k3os:. kairos are those sources.
+	fromKairos func(*reader, *yaml.Node) *yaml.Node
+	kairos     map[string]bool
 }
 
 func newMerger() *merger {
 	return &merger{
 		root:  &yaml.Node{Kind: yaml.MappingNode, Tag: "!!map"},
 		files: map[*yaml.Node]string{}, standsIn: map[*yaml.Node]string{}, k3os: map[string]bool{}, accepted: map[string]bool{},
+		kairos: map[string]bool{},
 	}
 }
 
@@ -134,9 +139,18 @@ func (m *merger) read(s Source) (err error) {
 	}
 	r := &reader{file: s.Name, cairn: get(root, "cairn") != nil, strict: m.owners && !s.Accepted}
 	r.k3os = !r.cairn && get(root, "k3os") != nil
-	root = r.fromCloudInit(s, root)
+	foreign := !r.cairn && !r.k3os
+	ofKairos := kairosKey(root) // before a translation changes root
+	if foreign && m.fromKairos != nil {
+		root, r.k3os, m.kairos[s.Name] = m.fromKairos(r, root), true, true // what k3OS may get wrong, Kairos may too
+	} else {
+		root = r.fromCloudInit(s, root)
+	}
 	r.respell(root)
 	tree := r.object(root, reflect.TypeFor[Config](), "")
+	if foreign && ofKairos != nil && !m.kairos[s.Name] && len(r.problems) > 0 { // in the place of a problem for each key
+		r.problems = Problems{{File: s.Name, Line: ofKairos.Line, Message: "this is a config file of Kairos; " + migrateKairos}}
+	}
 	if s.Name == CommandLineName {
 		r.warnOfSecrets(tree)
 	}
@@ -164,7 +178,7 @@ func (m *merger) finish() (*Config, error) {
 // sorted returns problems in the order of the sources and their lines, each with the keys of its own file.
 func (m *merger) sorted(all Problems) Problems {
 	for i, p := range all {
-		if m.k3os[p.File] {
+		if m.k3os[p.File] && !m.kairos[p.File] {
 			all[i] = p.inK3OSKeys()
 		}
 	}
@@ -201,6 +215,8 @@ func (m *merger) merge(into, from *yaml.Node, f field, name string) {
 			m.merge(into.Content[at+1], value, child, name)
 		case !there:
 			into.Content = append(into.Content, key, value)
+		case value.Kind == yaml.SequenceNode && m.kairos[name]: // Kairos joins the lists of its files
+			into.Content[at+1].Content = append(into.Content[at+1].Content, value.Content...)
 		default:
 			into.Content[at], into.Content[at+1] = key, value
 		}

@@ -2,6 +2,7 @@ package config
 
 import (
 	"reflect"
+	"slices"
 	"strings"
 )
 
@@ -83,6 +84,8 @@ func unknown(t reflect.Type, text string) string {
 		return message
 	}
 	switch inTop, inCairn := has(reflect.TypeFor[Config](), text), has(reflect.TypeFor[Cairn](), text); {
+	case t == reflect.TypeFor[Config]() && slices.Contains(kairosKeys, text):
+		return "a key of Kairos; move it to a file of its own, and " + migrateKairos
 	case t == reflect.TypeFor[Config]() && inCairn:
 		return "unknown key here; it belongs below cairn"
 	case t == reflect.TypeFor[Cairn]() && inTop:

@@ -22,7 +22,7 @@ func (m *merger) translate() {
 		dir := path.Dir(f.Path)
 		isYAML := path.Ext(f.Path) == ".yaml" || path.Ext(f.Path) == ".yml"
 		switch {
-		case !slices.ContainsFunc(writable, func(dir string) bool { return strings.HasPrefix(f.Path, dir) }):
+		case !isWritable(f.Path):
 			m.complain(at, shown(f.Path)+" cannot be written; use a path below "+strings.Join(writable, " "))
 		case f.Path == k3sConfig || dir == k3sConfig+".d" && isYAML:
 			args = append(args, m.k3sFile(at, path.Base(f.Path), data)...)
@@ -61,6 +61,10 @@ func (m *merger) translate() {
 
 // writable are the folders in which init can write files; see init/internal/system/mounts.go.
 var writable = []string{"/etc/", "/var/", "/home/", "/opt/", "/usr/local/", "/root/", "/run/", "/tmp/"}
+
+func isWritable(path string) bool {
+	return slices.ContainsFunc(writable, func(dir string) bool { return strings.HasPrefix(path, dir) })
+}
 
 var (
 	commandKeys = []string{"init_cmd", "boot_cmd", "run_cmd"}

@@ -371,6 +371,8 @@ func TestConfigCheck(t *testing.T) {
 		{[]string{"check"}, exitUsage, "name the files"},
 		{[]string{"migrate", k3os, useless}, exitOK, "cairn:\n  role: agent\n  server_url: https://a:6443\n"},
 		{[]string{"migrate", k3os}, exitFailed, "output:2: cairn.role: a machine of this role needs"},
+		{[]string{"check", write("kairos.yaml", "k3s: {enabled: true}")}, exitFailed, "cairnctl config migrate"},
+		{[]string{"migrate", write("kairos.yaml", "k3s: {enabled: true}")}, exitOK, "cairn:\n  role: server\n"},
 		{[]string{"migrate", bad}, exitFailed, "bad.yaml:2: "},
 	} {
 		if out, errs, code := cairnctl(t, paths{root: dir}, append([]string{"config"}, tt.args...)...); code != tt.code || !strings.Contains(out+errs, tt.want) {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -102,29 +101,26 @@ func readSources(files []string) ([]config.Source, error) {
 	return all, nil
 }
 
-const migrateLong = `Print the Cairn config file for the cloud-config of a k3OS machine. Arguments and variables of k3s, its config.yaml and
-connman's settings become Cairn's keys. Warnings name what is left out. Comments are not kept. A file that a machine would
-refuse must be fixed first.
+const migrateLong = `Print the Cairn config file for the cloud-config of a k3OS or Kairos machine. Arguments and variables of k3s, its
+config.yaml, connman's settings and Kairos's stages become Cairn's keys. Warnings name what is left out. Comments are not
+kept. Errors name what you must change first.
 
 Several files are the sources of one machine, and later ones win.`
 
 func migrateConfigCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "migrate FILE...", Short: "Print the Cairn config file for one of k3OS", Long: migrateLong,
-		Example: "  cairnctl config migrate k3os.yaml > config.yaml",
+		Use: "migrate FILE...", Short: "Print the Cairn config file for one of k3OS or Kairos", Long: migrateLong,
+		Example: "  cairnctl config migrate k3os.yaml > config.yaml\n  cairnctl config migrate kairos.yaml > config.yaml",
 		Args:    usage(cobra.MinimumNArgs(1)),
 		RunE: func(cmd *cobra.Command, files []string) error {
 			all, err := readSources(files)
 			if err != nil {
 				return err
 			}
-			warn(cmd, config.Warnings(all))
-			c, _, err := config.Merge(all)
-			if problems, _ := errors.AsType[config.Problems](err); err != nil {
-				if len(problems) == 0 || slices.ContainsFunc(problems, func(p config.Problem) bool { return !p.Incomplete }) {
-					return err
-				}
-				c = config.Salvage(all)
+			c, warnings, err := config.Migrate(all)
+			warn(cmd, warnings)
+			if err != nil {
+				return err
 			}
 			text, err := c.Marshal()
 			if err != nil {
@@ -134,7 +130,7 @@ func migrateConfigCommand() *cobra.Command {
 				return err
 			}
 			if _, _, err := config.Merge([]config.Source{{Name: "output", Data: text}}); err != nil {
-				return fmt.Errorf("the config file is written, but Cairn asks more of its own than of k3OS's; fix this in it:\n%w", err)
+				return fmt.Errorf("the config file is written, but Cairn asks more of its own than of another system's; fix this in it:\n%w", err)
 			}
 			return nil
 		},
