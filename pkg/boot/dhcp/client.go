@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/netip"
+	"syscall"
 	"time"
 
 	"github.com/insomniacslk/dhcp/dhcpv4"
@@ -171,14 +172,14 @@ func (c *Client) request(ctx context.Context, lease *Lease, server netip.Addr, l
 	defer cancel()
 	to, match := *nclient4.DefaultServers, nclient4.IsMessageType(dhcpv4.MessageTypeAck, dhcpv4.MessageTypeNak)
 	options := []nclient4.ClientOpt{nclient4.WithTimeout(firstTimeout), nclient4.WithRetry(tries)}
+	open := nclient4.New
 	if server.IsValid() {
 		// Use an ordinary socket: the server may be behind a router, and would not accept a message from 0.0.0.0.
 		to.IP = server.AsSlice()
 		match = nclient4.IsAll(match, nclient4.IsCorrectServer(to.IP))
-		me := &net.UDPAddr{IP: lease.Address.Addr().AsSlice(), Port: nclient4.ClientPort}
-		options = append(options, nclient4.WithUnicast(me))
+		open = openRouted
 	}
-	client, err := nclient4.New(c.Interface, options...)
+	client, err := open(c.Interface, options...)
 	if err != nil {
 		return nil, err
 	}
@@ -187,7 +188,8 @@ func (c *Client) request(ctx context.Context, lease *Lease, server netip.Addr, l
 	if err != nil {
 		return nil, err
 	}
-	msg, err := dhcpv4.NewRenewFromAck(lease.ack, append(c.modifiers(), dhcpv4.WithTransactionID(id))...)
+	size := dhcpv4.WithOption(dhcpv4.OptMaxMessageSize(nclient4.MaxMessageSize)) // else a server must cut its answer to 576 bytes
+	msg, err := dhcpv4.NewRenewFromAck(lease.ack, append(c.modifiers(), size, dhcpv4.WithTransactionID(id))...)
 	if err != nil {
 		return nil, err
 	}
@@ -199,6 +201,27 @@ func (c *Client) request(ctx context.Context, lease *Lease, server netip.Addr, l
 		return nil, &nclient4.ErrNak{Nak: answer}
 	}
 	return parse(answer, time.Now())
+}
+
+// openRouted returns a client with a UDP socket on one interface. The socket is not bound to the leased address, because a server
+// broadcasts its NAK: RFC 2131 section 4.1.
+func openRouted(name string, options ...nclient4.ClientOpt) (*nclient4.Client, error) {
+	link, err := net.InterfaceByName(name)
+	if err != nil {
+		return nil, err
+	}
+	socket := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
+		var failed error
+		err := raw.Control(func(fd uintptr) {
+			failed = errors.Join(unix.BindToDevice(int(fd), name), unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEADDR, 1))
+		})
+		return errors.Join(err, failed)
+	}}
+	conn, err := socket.ListenPacket(context.Background(), "udp4", fmt.Sprint(":", nclient4.ClientPort))
+	if err != nil {
+		return nil, err
+	}
+	return nclient4.NewWithConn(conn, link.HardwareAddr, options...)
 }
 
 func (c *Client) refused(err error) bool {

@@ -134,6 +134,9 @@ type server struct {
 	nak    bool
 	silent bool
 	seen   []string // "DISCOVER host", "REQUEST 192.0.2.7" (renewal of)
+
+	refused int // renewals that got a NAK
+	limited int // messages whose answer may have only 576 bytes
 }
 
 // serve answers on the far end of here.
@@ -184,6 +187,15 @@ func (s *server) answer(conn net.PacketConn, peer net.Addr, m *dhcpv4.DHCPv4) {
 		dhcpv4.WithMessageType(kind), dhcpv4.WithYourIP(s.give), dhcpv4.WithNetmask(net.CIDRMask(24, 32)),
 		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(s.me)), dhcpv4.WithOption(dhcpv4.OptIPAddressLeaseTime(s.lease)),
 	}, s.extra...)
+	if kind == dhcpv4.MessageTypeNak { // it has no address and no settings: RFC 2131 table 3
+		all = []dhcpv4.Modifier{dhcpv4.WithMessageType(kind), dhcpv4.WithOption(dhcpv4.OptServerIdentifier(s.me))}
+		if !m.ClientIPAddr.IsUnspecified() {
+			s.refused++
+		}
+	}
+	if !m.Options.Has(dhcpv4.OptionMaximumDHCPMessageSize) {
+		s.limited++
+	}
 	reply, err := dhcpv4.NewReplyFromRequest(m, all...)
 	if err != nil {
 		return
@@ -191,9 +203,6 @@ func (s *server) answer(conn net.PacketConn, peer net.Addr, m *dhcpv4.DHCPv4) {
 	to := &net.UDPAddr{IP: net.IPv4bcast, Port: 68}
 	if !m.ClientIPAddr.IsUnspecified() && kind == dhcpv4.MessageTypeAck {
 		to.IP = m.ClientIPAddr // RFC 2131 section 4.1
-	}
-	if s.nak && !m.ClientIPAddr.IsUnspecified() {
-		to.IP = m.ClientIPAddr
 	}
 	_, _ = conn.WriteTo(reply.ToBytes(), to)
 }

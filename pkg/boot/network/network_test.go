@@ -128,6 +128,11 @@ func TestRenew(t *testing.T) {
 	if got := routes4(t, "eth0"); len(got) != 0 {
 		t.Errorf("routes without a lease: %v", got)
 	}
+	s.set(func(s *server) {
+		if s.refused != 1 || s.limited != 0 {
+			t.Errorf("%d renewals were refused, and %d messages named no size; want the first NAK heard, and a size in each", s.refused, s.limited)
+		}
+	})
 	s.set(func(s *server) { s.nak, s.give = false, net.IPv4(192, 0, 2, 8) })
 	eventually(t, "the new address", func() bool { return slices.Equal(addresses(t, "eth0"), []string{"192.0.2.8/24"}) })
 }
