@@ -160,6 +160,7 @@ func cniConfig(m memory) ([]byte, error) {
 				"type": "portmap", "backend": "nftables", "capabilities": object{"portMappings": true},
 				"conditionsV4": redirected, "conditionsV6": redirected,
 			},
+			{"type": "bandwidth", "capabilities": object{"bandwidth": true}},
 		},
 	}, "", "  ")
 }
