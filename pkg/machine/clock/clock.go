@@ -6,10 +6,12 @@
 package clock
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -67,6 +69,8 @@ type Clock struct {
 	// doubted is an answer that the clock may follow if it stays the same, and since when it does. Only Run uses them.
 	doubted sample
 	since   time.Time
+
+	refusals refusals
 
 	mu       sync.Mutex
 	state    status.Clock
@@ -164,17 +168,17 @@ func (s sample) agrees(other sample) bool { return (s.offset - other.offset).Abs
 // public ones: many routers name themselves and keep no time.
 func (c *Clock) measure(ctx context.Context) (sample, error) {
 	if len(c.opt.Servers) > 0 {
-		return ask(ctx, c.opt.Servers)
+		return c.ask(ctx, c.opt.Servers)
 	}
 	var offeredErr error
 	if offered := c.opt.Offered(ctx); len(offered) > 0 {
-		s, err := ask(ctx, offered)
+		s, err := c.ask(ctx, offered)
 		if err == nil {
 			return s, nil
 		}
 		offeredErr = err
 	}
-	s, err := ask(ctx, DefaultServers())
+	s, err := c.ask(ctx, DefaultServers())
 	if err != nil {
 		err = errors.Join(offeredErr, err)
 	}
@@ -182,7 +186,7 @@ func (c *Clock) measure(ctx context.Context) (sample, error) {
 }
 
 // ask asks the first servers at once and returns the median of the valid answers.
-func ask(ctx context.Context, servers []string) (sample, error) {
+func (c *Clock) ask(ctx context.Context, servers []string) (sample, error) {
 	servers = servers[:min(len(servers), maxServers)]
 	type answer struct {
 		s   sample
@@ -191,7 +195,7 @@ func ask(ctx context.Context, servers []string) (sample, error) {
 	answers := make(chan answer, len(servers))
 	for _, server := range servers {
 		go func() {
-			s, err := query(server)
+			s, err := c.query(server)
 			answers <- answer{s, err}
 		}()
 	}
@@ -218,10 +222,21 @@ func ask(ctx context.Context, servers []string) (sample, error) {
 	return median(good), nil
 }
 
-func query(server string) (sample, error) {
-	r, err := ntp.QueryWithOptions(server, ntp.QueryOptions{Timeout: queryTimeout})
+func (c *Clock) query(server string) (sample, error) {
+	var address string
+	r, err := ntp.QueryWithOptions(server, ntp.QueryOptions{Timeout: queryTimeout, Dialer: func(_, remote string) (net.Conn, error) {
+		conn, err := net.Dial("udp", remote)
+		if err != nil {
+			return nil, err
+		}
+		address = conn.RemoteAddr().String()
+		if err := c.refusals.check(address); err != nil {
+			return nil, errors.Join(err, conn.Close())
+		}
+		return conn, nil
+	}})
 	if err == nil {
-		err = r.Validate()
+		err = cmp.Or(c.refusals.note(address, r.KissCode), r.Validate())
 	}
 	if err != nil {
 		return sample{}, fmt.Errorf("ntp server %s: %w", server, err)

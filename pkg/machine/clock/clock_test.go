@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,12 @@ import (
 
 // server answers NTP (RFC 5905) on a local port with a clock that is off by the given time.
 func server(t *testing.T, off time.Duration) string {
+	t.Helper()
+	return serverThat(t, off, func([]byte) {})
+}
+
+// serverThat is a server that changes each answer before it sends it.
+func serverThat(t *testing.T, off time.Duration, change func(answer []byte)) string {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
@@ -41,6 +48,7 @@ func server(t *testing.T, off time.Duration) string {
 			copy(res[24:32], buf[40:48]) // originate = the client's transmit
 			stamp(res[32:40], now)
 			stamp(res[40:48], now)
+			change(res)
 			if _, err := conn.WriteTo(res, peer); err != nil {
 				return
 			}
@@ -89,6 +97,38 @@ func TestMeasureWithoutServer(t *testing.T) {
 	if s, err := c.measure(t.Context()); err == nil {
 		t.Errorf("measure() = %+v; want an error", s)
 	}
+}
+
+func TestKissOfDeath(t *testing.T) {
+	for code, want := range map[string]int32{"DENY": 1, "RSTR": 1, "RATE": 1, "INIT": 3} {
+		var asked atomic.Int32
+		c, _ := newTestClock(t, server(t, 0), serverThat(t, 0, func(answer []byte) {
+			asked.Add(1)
+			answer[0], answer[1] = 0xe4, 0 // not synchronised, no stratum
+			copy(answer[12:16], code)
+		}))
+		for range 3 {
+			if _, err := c.measure(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if asked.Load() != want {
+			t.Errorf("a server that says %s was asked %d times; want %d", code, asked.Load(), want)
+		}
+	}
+}
+
+func TestOnlyRateLimitsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r refusals
+		if r.note("a", "RATE") == nil || r.note("b", "DENY") == nil {
+			t.Error("a kiss-o'-death is no error")
+		}
+		time.Sleep(maxInterval)
+		if a, b := r.check("a"), r.check("b"); a != nil || b == nil {
+			t.Errorf("later, RATE gives %v and DENY gives %v; want only DENY to last", a, b)
+		}
+	})
 }
 
 func TestFailuresFitOneLine(t *testing.T) {
