@@ -85,19 +85,23 @@ func (e *endpoint) ask(ctx context.Context, database string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, db.Close()) }()
-	question := "SELECT current_setting('transaction_read_only') = 'on'"
+	question := "SELECT current_setting('transaction_read_only')"
 	if e.mysql != nil {
 		question = "SELECT @@global.read_only"
 	}
-	var readOnly bool
+	var readOnly string
 	if err := db.QueryRowContext(ctx, question).Scan(&readOnly); err != nil {
 		return err
 	}
-	if readOnly {
+	if !isOff(readOnly) {
 		return errReadOnly
 	}
 	return nil
 }
+
+// isOff reads a server's setting. MySQL and MariaDB 11 answer with a number. PostgreSQL and MariaDB 12 answer with a word, and the latter
+// has several for on.
+func isOff(setting string) bool { return setting == "0" || strings.EqualFold(setting, "off") }
 
 // createDatabase creates the database. kine would do it too, but without the reason of a failure.
 func (e *endpoint) createDatabase(ctx context.Context) (err error) {
