@@ -26,6 +26,8 @@ var (
 	StoreLeaderDiskFull = define("StoreLeaderDiskFull", Error, Datastore,
 		"The store refuses new objects, because the disk of its leader is full and no other server can lead.",
 		"Run `cairnctl status` on that server, and follow its remedy.")
+	EtcdNotCompacted = define("EtcdNotCompacted", Warning, Datastore, "The history of the external etcd grows. At etcd's quota, all writes will fail.",
+		"Give etcd's user the role root, or start etcd with --auto-compaction-retention=1h.")
 	StoreSnapshotFailed = define("StoreSnapshotFailed", Warning, Backups, "The store could not take its last snapshot.",
 		"`cairnctl store status` says why. Remove the cause, and run `cairnctl store snapshot`.")
 )

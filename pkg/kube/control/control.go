@@ -318,6 +318,9 @@ func (p *plane) startClients(ctx context.Context) {
 		}},
 		{"trial", func(ctx context.Context) error { return p.data.followTrial(ctx, o.emulated != "") }},
 	}
+	if len(o.Etcd.Servers) > 0 {
+		all = append(all, component{"etcd history", func(ctx context.Context) error { o.Etcd.watchHistory(ctx, o.Problems); return nil }})
+	}
 	if p.tunnels != nil {
 		all = append(all, component{"presence", p.runPresence})
 	}

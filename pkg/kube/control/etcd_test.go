@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/cairn-os/cairn/hack/freeport"
@@ -126,6 +127,29 @@ func TestEtcdAwait(t *testing.T) {
 	if err := (Etcd{Servers: []string{"http://127.0.0.1:1"}}).await(stopped, slog.New(slog.DiscardHandler), func(string) {}); err == nil {
 		t.Error("await ends without an error when asked to stop before there was a cluster")
 	}
+}
+
+func TestEtcdHistory(t *testing.T) {
+	e := Etcd{Servers: []string{startEtcd(t, nil)}}
+	step := func(name string, want bool, change func(context.Context, *clientv3.Client) error) {
+		t.Helper()
+		if err := e.do(t.Context(), change); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := e.keeps(t.Context(), 2); got != want || err != nil {
+			t.Errorf("%s: keeps(2) = %v, %v; want %v", name, got, err, want)
+		}
+	}
+	write := func(ctx context.Context, c *clientv3.Client) error {
+		_, err := c.Put(ctx, "/registry/a", "")
+		return err
+	}
+	step("one write", false, write)
+	step("two writes", true, write)
+	step("compacted", false, func(ctx context.Context, c *clientv3.Client) error {
+		_, err := c.Compact(ctx, 3)
+		return err
+	})
 }
 
 func startEtcd(t *testing.T, c *certificates) string {
