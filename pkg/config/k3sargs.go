@@ -57,6 +57,7 @@ var k3sFlags = map[string]k3sFlag{
 	"disable":                     {path: "cairn.cluster.disable", commas: true},
 	"disable-network-policy":      {path: "cairn.cluster.disable", bare: true, value: "network-policy"},
 	"disable-helm-controller":     {path: "cairn.cluster.disable", bare: true, value: "helm"},
+	"disable-servicelb":           {path: "cairn.cluster.disable", bare: true, value: "servicelb"},
 	"kubelet-arg":                 {path: "cairn.cluster.kubelet_args", rename: undashed},
 	"kube-proxy-arg":              {path: "cairn.cluster.kube_proxy_args", rename: undashed},
 	"kube-apiserver-arg":          {path: "cairn.cluster.kube_apiserver_args", rename: undashed},
@@ -91,6 +92,14 @@ var k3sFlags = map[string]k3sFlag{
 	"log":                 {warning: "ignored: see `cairnctl logs`"},
 	"debug":               {bare: true, warning: noLogLevel},
 	"v":                   {warning: noLogLevel},
+}
+
+// k3sSwitches are off by default in k3s, and cannot be turned on here. Published files spell them out as false.
+var k3sSwitches = []string{
+	"alsologtostderr", "cluster-reset", "disable-apiserver", "disable-apiserver-lb", "disable-controller-manager",
+	"disable-default-registry-endpoint", "disable-etcd", "disable-kube-proxy", "disable-scheduler", "docker", "embedded-registry",
+	"enable-pprof", "flannel-external-ip", "flannel-ipv6-masq", "multi-cluster-cidr", "nonroot-devices", "prefer-bundled-bin",
+	"protect-kernel-defaults", "rootless", "supervisor-metrics",
 }
 
 // k3sAliases are other names of k3s's arguments, and those of its variables where they differ.
@@ -300,6 +309,7 @@ func (m *merger) applyK3s(args []k3sArg) {
 			m.set(a, "cairn.role", a.value)
 		case a.name == "cluster-reset-restore-path":
 			m.refuse(a.at, a.label+"remove it, and restore a backup with a command; see `cairnctl help backup`")
+		case slices.Contains(k3sSwitches, a.name) && otherBooleans[strings.ToLower(a.value)] == "false":
 		case !known:
 			m.refuse(a.at, a.label+"Cairn has nothing that does this; remove it, or see `cairnctl help k3os`")
 		case flag.bare && !slices.Contains([]string{"", "true", "false"}, a.value):
@@ -364,14 +374,31 @@ func (m *merger) applyFlag(a k3sArg, flag k3sFlag) {
 		if flag.rename != nil {
 			value = flag.rename(strings.TrimSpace(value))
 		}
-		// Prometheus' guides for k3s open these ports.
-		const withoutPort = "kube-scheduler-arg kube-controller-manager-arg kube-controller-arg"
-		if slices.Contains(strings.Fields(withoutPort), a.name) && strings.HasSuffix(component.Check(component.Scheduler, value), component.NoPort) {
-			m.complain(a.at, a.label+"ignored: "+component.NoPort)
+		if why := needless(flag.path, value); why != "" {
+			m.warn(a.at, a.label+"ignored: "+why)
 			continue
 		}
 		m.set(a, flag.path, value)
 	}
+}
+
+// needless says why a component does well without an argument that Cairn cannot pass to it, or returns "". Guides for k3s have these,
+// mostly to open ports for Prometheus.
+func needless(path, argument string) string {
+	switch strings.TrimPrefix(path, "cairn.cluster.") {
+	case "kube_scheduler_args", "kube_controller_manager_args":
+		if strings.HasSuffix(component.Check(component.Scheduler, argument), component.NoPort) {
+			return component.NoPort
+		}
+	case "kube_apiserver_args":
+		switch argument {
+		case "anonymous-auth=true":
+			return "the API's health checks always answer without credentials, but its objects never do"
+		case "bind-address=0.0.0.0", "bind-address=::":
+			return "the API answers on all addresses anyway"
+		}
+	}
+	return ""
 }
 
 // applyAddress takes --advertise-address and --bind-address for the node's address, unless another argument chooses that.
