@@ -12,6 +12,7 @@ import (
 	"filippo.io/age/agessh"
 	"golang.org/x/crypto/ssh"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/usertext"
 )
 
@@ -40,6 +41,8 @@ func (k Keys) recipients() ([]age.Recipient, error) {
 		return nil, errors.New("a backup is encrypted to public keys or to a passphrase, not to both")
 	case k.Passphrase != "":
 		return passphraseRecipient(k.Passphrase)
+	case config.MixesRecipients(k.Recipients):
+		return nil, errors.New(config.MixedRecipients)
 	case len(k.Recipients) == 0:
 		return nil, errors.New("backups are encrypted, and there is no key: give a public key or a passphrase")
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -152,6 +153,8 @@ func (b Backup) flaw() (key, message string) {
 	switch {
 	case len(b.Recipients) > 0 && b.Passphrase != "":
 		return "passphrase", "a backup is encrypted to recipients or to a passphrase; remove one of the two"
+	case MixesRecipients(b.Recipients):
+		return "recipients", MixedRecipients
 	case hasS3 && b.Folder != "":
 		return "folder", "backups have one target; remove folder or s3"
 	case hasS3 && b.S3.Bucket == "":
@@ -228,6 +231,9 @@ func recipient(v string) string {
 		return "this is a private key; give the public one, and keep the private one off the machine"
 	}
 	if strings.HasPrefix(v, "age1") {
+		if isOfPlugin := strings.LastIndex(v, "1") > len("age1") && !isPostQuantum(v); isOfPlugin {
+			return "is damaged, or the key of a plugin of age, which machines do not have; give a key that age-keygen has made"
+		}
 		return unless(isAgeRecipient(v), "is not a valid age public key; copy it again")
 	}
 	return unless(isSSHRecipient(v), "must be a public key: age1..., ssh-ed25519 AAAA..., or ssh-rsa AAAA... of 2048 bits or more")
@@ -244,15 +250,33 @@ func isSSHRecipient(v string) bool {
 	return words[0] == "ssh-ed25519" || words[0] == "ssh-rsa" && len(words[1]) >= rsa2048Length
 }
 
-// isAgeRecipient reports whether v is an X25519 public key of age. It verifies the Bech32 checksum (BIP 173) itself, because init
-// links this package and must not link age.
+// MixesRecipients reports whether some public keys are post-quantum ones and others are not. age refuses that, as the others would undo
+// the protection.
+func MixesRecipients(keys []string) bool {
+	return slices.ContainsFunc(keys, isPostQuantum) && slices.ContainsFunc(keys, func(key string) bool { return !isPostQuantum(key) })
+}
+
+// MixedRecipients is the message for what MixesRecipients finds.
+const MixedRecipients = "a post-quantum key (age1pq1...) cannot be combined with other kinds of keys; keep one kind"
+
+func isPostQuantum(key string) bool { return strings.HasPrefix(key, "age1pq1") }
+
+// isAgeRecipient reports whether v is an X25519 or a post-quantum public key of age. It verifies the Bech32 checksum (BIP 173) itself,
+// because init links this package and must not link age.
 func isAgeRecipient(v string) bool {
-	const alphabet, length = "qpzry9x8gf2tvdw0s3jn54khce6mua7l", 58
-	data, found := strings.CutPrefix(v, "age1")
+	const alphabet = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+	kind, length := "age", 58
+	if isPostQuantum(v) {
+		kind, length = "age1pq", 1952
+	}
+	data, found := strings.CutPrefix(v, kind+"1")
 	if !found || len(data) != length {
 		return false
 	}
-	values := []int{'a' >> 5, 'g' >> 5, 'e' >> 5, 0, 'a' & 31, 'g' & 31, 'e' & 31}
+	values := make([]int, 2*len(kind)+1)
+	for i, c := range kind {
+		values[i], values[len(kind)+1+i] = int(c>>5), int(c&31)
+	}
 	for _, c := range data {
 		values = append(values, strings.IndexRune(alphabet, c))
 	}

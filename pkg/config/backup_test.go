@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"filippo.io/age"
 )
 
 const (
@@ -23,6 +25,22 @@ func withBackup(t *testing.T, before, backup string) *Config {
 		t.Fatal(err)
 	}
 	return c
+}
+
+func postQuantumKey(t *testing.T) string {
+	t.Helper()
+	key, err := age.GenerateHybridIdentity()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return key.Recipient().String()
+}
+
+func TestPostQuantumRecipients(t *testing.T) {
+	want := []string{postQuantumKey(t), postQuantumKey(t)}
+	if got, _ := withBackup(t, anaKeys, "recipients: ["+strings.Join(want, ", ")+"]").BackupKeys(); !slices.Equal(got, want) {
+		t.Errorf("backups are encrypted to %q; want the two keys", got)
+	}
 }
 
 func TestBadBackup(t *testing.T) {
@@ -44,6 +62,9 @@ func TestBadBackup(t *testing.T) {
 		"schedule: 0 0 30 2 *":                                       "a day that exists",
 		"passphrase: hunter2":                                        "at least 12 characters",
 		"recipients: [AGE-SECRET-KEY-1hunter2]":                      "this is a private key",
+		"recipients: [age1yubikey1qwt50d05nh5vutpdzmlg5wn80]":        "a plugin of age",
+		"recipients: [age1pq1qwt50d05nh5vutpdzmlg5wn80]":             "copy it again",
+		"recipients: [" + ageKey + ", " + postQuantumKey(t) + "]":    "keep one kind",
 		"recipients: ['github:ana']":                                 "must be a public key",
 		"recipients: [" + strings.Replace(ageKey, "7", "8", 1) + "]": "copy it again",
 	} {
