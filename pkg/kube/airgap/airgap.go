@@ -39,6 +39,8 @@ const digestLimit = 8 << 20
 type Store interface {
 	// Import adds the images of the archive r and returns their names.
 	Import(ctx context.Context, r io.Reader) ([]string, error)
+	// NameByDigest gives an image the further name REPOSITORY@DIGEST, and returns that.
+	NameByDigest(ctx context.Context, name string) (string, error)
 	// Pin says whether the runtime must keep the image of that name. It reports whether there is such an image.
 	Pin(ctx context.Context, name string, keep bool) (bool, error)
 	// Unpacked reports whether the runtime has unpacked the layer with that chain ID.
@@ -137,7 +139,7 @@ func (m *Importer) archives() (all []string, others problem.List) {
 	return all, others
 }
 
-// update imports an archive if it needs that and its last failure no longer stands. It returns the record of a new import, or the failure.
+// update imports an archive if it needs that and its last failure no longer stands. It returns a new record, or the failure.
 func (m *Importer) update(ctx context.Context, path string, known record, last failure) (*record, failure) {
 	fail := func(mark string, err error) (*record, failure) {
 		if ctx.Err() == nil && (mark != "" || last.err == nil) { // a file without a mark is looked at each time
@@ -154,8 +156,14 @@ func (m *Importer) update(ctx context.Context, path string, known record, last f
 	if err != nil {
 		return fail("", err)
 	}
-	if mark == known.Mark && m.pin(ctx, known.Images) == nil {
-		return nil, failure{}
+	if mark == known.Mark {
+		if slices.ContainsFunc(known.Images, hasDigest) {
+			if m.pin(ctx, known.Images) == nil {
+				return nil, failure{}
+			}
+		} else if names, err := m.adopt(ctx, known.Images); err == nil { // an earlier release gave the images only their tags
+			return &record{mark, names}, failure{}
+		}
 	}
 	disk, err := m.Disk()
 	if err != nil {
@@ -189,9 +197,26 @@ func (m *Importer) importFile(ctx context.Context, f io.ReadSeeker, disk Disk) (
 		return nil, err
 	}
 	if len(names) == 0 {
-		return nil, invalid("its images have no names; save them by name, not by ID")
+		return nil, invalid("its images have no names; save them as NAME:TAG, not by ID")
 	}
-	return names, m.pin(ctx, names)
+	return m.adopt(ctx, names)
+}
+
+func hasDigest(name string) bool { return strings.Contains(name, "@") }
+
+// adopt names images by their digests too, and pins and returns all their names.
+func (m *Importer) adopt(ctx context.Context, names []string) ([]string, error) {
+	all := slices.Clone(names)
+	for _, name := range names {
+		alias, err := m.Images.NameByDigest(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(all, alias) {
+			all = append(all, alias)
+		}
+	}
+	return all, m.pin(ctx, all)
 }
 
 func (m *Importer) pin(ctx context.Context, names []string) error {

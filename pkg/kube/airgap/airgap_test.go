@@ -17,7 +17,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/containerd/containerd/v2/core/images"
 	"github.com/opencontainers/go-digest"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -50,6 +52,15 @@ func (m *memory) Import(_ context.Context, r io.Reader) ([]string, error) {
 		m.images[name] = false
 	}
 	return manifests[0].RepoTags, nil
+}
+
+func (m *memory) NameByDigest(_ context.Context, name string) (string, error) {
+	if _, there := m.images[name]; !there {
+		return "", errors.New("not found")
+	}
+	alias := strings.Replace(name, ":", "@", 1)
+	m.images[alias] = false
+	return alias, nil
 }
 
 func (m *memory) Pin(_ context.Context, name string, keep bool) (bool, error) {
@@ -108,6 +119,49 @@ func (m *machine) run(wantImports int, want ...string) {
 
 func named(names string) []byte {
 	return saved(strings.Fields(names), here, tarOf("bin/app", names))
+}
+
+func TestNamesByDigest(t *testing.T) {
+	m := newMachine(t)
+	m.write("till.tar", named("till:1"))
+	m.run(1)
+	if !m.images["till@1"] {
+		t.Errorf("after an import, pinned are %v; want till@1", m.images)
+	}
+
+	earlier := m.importer.load()
+	earlier[m.path("till.tar")] = record{earlier[m.path("till.tar")].Mark, []string{"till:1"}}
+	if err := m.importer.save(earlier); err != nil {
+		t.Fatal(err)
+	}
+	delete(m.images, "till@1")
+	m.run(0)
+	if !m.images["till@1"] {
+		t.Errorf("after an upgrade, pinned are %v; want till@1", m.images)
+	}
+
+	m.write("till.tar", named("till:2"))
+	m.run(1)
+	if m.images["till@1"] || !m.images["till@2"] {
+		t.Errorf("with a new archive, pinned are %v; want till@2 in the place of till@1", m.images)
+	}
+}
+
+func TestNameOf(t *testing.T) {
+	sum := digest.FromString("").String()
+	for _, tt := range []struct{ containerds, standard, want string }{
+		{"docker.io/library/nginx:1", "1", "docker.io/library/nginx:1"},
+		{"example.com/till:1@" + sum, "", "example.com/till@" + sum},
+		{"", "shop/till:1", "docker.io/shop/till:1"},
+		{"", "localhost/till", "localhost/till:latest"},
+		{"", "latest", ""},
+		{"", "", ""},
+	} {
+		target := oci.Descriptor{Annotations: map[string]string{images.AnnotationImageName: tt.containerds, oci.AnnotationRefName: tt.standard}}
+		if got := nameOf(target); got != tt.want {
+			t.Errorf("nameOf(%v) = %q; want %q", target.Annotations, got, tt.want)
+		}
+	}
 }
 
 func TestImporter(t *testing.T) {

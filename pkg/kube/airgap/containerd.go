@@ -9,12 +9,16 @@ import (
 
 	"github.com/containerd/containerd/v2/client"
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/images/archive"
 	"github.com/containerd/containerd/v2/core/leases"
 	"github.com/containerd/containerd/v2/defaults"
 	"github.com/containerd/containerd/v2/pkg/archive/compression"
 	"github.com/containerd/containerd/v2/pkg/namespaces"
 	"github.com/containerd/errdefs"
+	"github.com/containerd/platforms"
+	"github.com/distribution/reference"
 	"github.com/opencontainers/go-digest"
+	oci "github.com/opencontainers/image-spec/specs-go/v1"
 )
 
 const (
@@ -51,22 +55,87 @@ func (c Containerd) Import(ctx context.Context, r io.Reader) (names []string, er
 		return nil, fmt.Errorf("decompress: %w", err)
 	}
 	defer plain.Close()
-	imported, err := c.Client.Import(ctx, plain, client.WithImageLabels(Managed()))
-	if errors.Is(err, images.ErrEmptyWalk) {
-		return nil, errPlatform
+	index, err := archive.ImportIndex(ctx, c.Client.ContentStore(), plain)
+	if err != nil {
+		return nil, err
 	}
+	targets, err := images.Children(ctx, c.Client.ContentStore(), index)
 	if err != nil {
 		return nil, err
 	}
 	var failed []error
-	for _, i := range imported {
-		if err := client.NewImage(c.Client, i).Unpack(ctx, ""); err != nil { // its name would keep its blobs on the disk
-			failed = append(failed, fmt.Errorf("unpack %s: %w", i.Name, err), c.Client.ImageService().Delete(context.WithoutCancel(ctx), i.Name))
+	for _, target := range targets {
+		name := nameOf(target)
+		if name == "" || target.Platform != nil && !platforms.Default().Match(*target.Platform) {
 			continue
 		}
-		names = append(names, i.Name)
+		if err := c.add(ctx, images.Image{Name: name, Target: target, Labels: Managed()}); err != nil {
+			failed = append(failed, fmt.Errorf("image %s: %w", name, err))
+			continue
+		}
+		names = append(names, name)
 	}
 	return names, errors.Join(failed...)
+}
+
+// nameOf returns the name under which the CRI looks for an entry of an archive's index, or "" if the entry has none. Other programs than
+// containerd write names as people type them, or only a tag.
+func nameOf(target oci.Descriptor) string {
+	text := target.Annotations[images.AnnotationImageName]
+	if other := target.Annotations[oci.AnnotationRefName]; text == "" && strings.ContainsAny(other, ":/") {
+		text = other
+	}
+	name, err := reference.ParseDockerRef(text)
+	if err != nil {
+		return ""
+	}
+	return name.String()
+}
+
+// add unpacks an image whose blobs are imported, and only then gives it its name. So a failure leaves the name with the image before.
+func (c Containerd) add(ctx context.Context, image images.Image) error {
+	store := c.Client.ContentStore()
+	if _, err := images.Manifest(ctx, store, image.Target, platforms.Default()); errdefs.IsNotFound(err) {
+		return errPlatformOfOne
+	}
+	// The index names all platforms that the registry has, and the archive mostly has the blobs of one.
+	present := func(ctx context.Context, part oci.Descriptor) ([]oci.Descriptor, error) {
+		children, err := images.Children(ctx, store, part)
+		if errdefs.IsNotFound(err) {
+			return nil, images.ErrSkipDesc
+		}
+		return children, err
+	}
+	// By these labels the garbage collector keeps the blobs.
+	if err := images.Walk(ctx, images.SetChildrenLabels(store, present), image.Target); err != nil {
+		return err
+	}
+	if err := client.NewImage(c.Client, image).Unpack(ctx, ""); err != nil {
+		return fmt.Errorf("unpack: %w", err)
+	}
+	_, err := c.Client.ImageService().Update(ctx, image, "target", "labels")
+	if errdefs.IsNotFound(err) {
+		_, err = c.Client.ImageService().Create(ctx, image)
+	}
+	return err
+}
+
+// NameByDigest adds the name under which the CRI looks for REPOSITORY@DIGEST and for REPOSITORY:TAG@DIGEST.
+func (c Containerd) NameByDigest(ctx context.Context, name string) (string, error) {
+	ctx = namespaces.WithNamespace(ctx, Namespace)
+	image, err := c.Client.ImageService().Get(ctx, name)
+	if err != nil {
+		return "", err
+	}
+	parsed, err := reference.ParseDockerRef(name)
+	if err != nil { // earlier releases took any name
+		return name, nil
+	}
+	alias := images.Image{Name: parsed.Name() + "@" + image.Target.Digest.String(), Target: image.Target, Labels: Managed()}
+	if _, err := c.Client.ImageService().Create(ctx, alias); err != nil && !errdefs.IsAlreadyExists(err) {
+		return "", fmt.Errorf("name %s: %w", alias.Name, err)
+	}
+	return alias.Name, nil
 }
 
 // Clean removes what an import has written and no image holds, also after a power cut. No import may be running.

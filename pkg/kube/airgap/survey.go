@@ -34,8 +34,9 @@ const (
 )
 
 var (
-	errPlatform   = invalid("it has no image for this machine; pull and save it with --platform " + platforms.DefaultString())
-	errBeyondDisk = errors.New("its images are larger than the whole disk")
+	errPlatform      = invalid("it has no image for this machine; pull and save it with --platform " + platforms.DefaultString())
+	errPlatformOfOne = invalid("one of its images is not for this machine; pull and save it with --platform " + platforms.DefaultString())
+	errBeyondDisk    = errors.New("its images are larger than the whole disk")
 )
 
 // survey is what an archive holds. It reads the archive as an import would, and writes nothing.
