@@ -68,7 +68,7 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 			return d.sweepWitnesses(ctx, client, o.StoreSocket)
 		}})
 	}
-	extension := &addons.Server{Cluster: c, Settings: m.Settings, Node: o.Node, Dir: o.DataDir, Log: d.log}
+	extension := &addons.Server{Cluster: c, Settings: m.Settings, Node: o.Node, Dir: o.DataDir, Registries: d.currentRegistries, Log: d.log}
 	o.Extension, o.Controllers = extension, append(o.Controllers, extension.Controllers()...)
 	if c.VirtualIP != "" {
 		o.SANs = append(o.SANs, c.VirtualIP)

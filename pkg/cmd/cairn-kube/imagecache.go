@@ -25,13 +25,18 @@ func (d *daemon) imageCache(node string) (*imagecache.Cache, error) {
 	}, nil
 }
 
-// registryAccess reads the configuration anew, because a change of cairn.registries restarts only containerd.
 func (d *daemon) registryAccess() imagecache.Registries {
+	o := containerd.DefaultOptions()
+	o.Registries = d.currentRegistries()
+	return o.RegistryAccess()
+}
+
+// currentRegistries reads the configuration anew, because a change of cairn.registries restarts only containerd.
+func (d *daemon) currentRegistries() config.Registries {
 	cfg, err := config.Load(sources.Effective)
 	if err != nil {
 		cfg = d.cfg
 	}
-	o := containerd.DefaultOptions()
-	o.Registries, _ = cfg.Cairn.Registries.WithFile(config.K3sRegistries) // the process containerd reports an error in that file
-	return o.RegistryAccess()
+	all, _ := cfg.Cairn.Registries.WithFile(config.K3sRegistries) // the process containerd reports an error in that file
+	return all
 }

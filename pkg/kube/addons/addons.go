@@ -62,6 +62,8 @@ type Server struct {
 	Node     string // this server's name
 	Dir      string // holds manifests/ and static/
 	Log      *slog.Logger
+	// Registries returns the machine's settings as they are now.
+	Registries func() config.Registries
 
 	metrics    *metrics.Server // nil if it is off
 	balancer   *servicelb.Controller
@@ -222,7 +224,7 @@ func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface)
 	}
 	options := helm.Options{
 		Client: client, Dynamic: s.dynamic, Applier: s.applier, Static: filepath.Join(s.Dir, "static"), Log: s.Log,
-		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translator(s.nodes)},
+		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translator(s.nodes)}, Registries: s.Registries,
 	}
 	if !s.Cluster.Disabled(enabled.DNS) {
 		options.Resolver = helm.Resolver{Address: s.Settings.DNSIPs()[0], Domain: s.Settings.ClusterDomain}

@@ -2,12 +2,10 @@ package containerd
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,9 +17,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/usertext/pemtext"
 )
 
-// Docker Hub has one name in images and another one in the network.
-const hubName, hubHost = "docker.io", "registry-1.docker.io"
-
 func (o Options) hostsDir() string { return filepath.Join(filepath.Dir(o.ConfigFile), "registries") }
 
 // quote returns a TOML string. The files are not encoded whole: the order of mirrors counts, and the library sorts a map's keys.
@@ -32,10 +27,9 @@ func quote(s string) []byte {
 
 // RegistryAccess returns how a containerd with these options reaches registries.
 func (o Options) RegistryAccess() imagecache.Registries {
-	configs := o.Registries.Configs
-	logins := map[string]config.RegistryAuth{hubHost: cmp.Or(configs[hubHost], configs[hubName]).Auth}
-	for host, c := range configs {
-		logins[host] = cmp.Or(logins[host], c.Auth)
+	logins := map[string]config.RegistryAuth{config.HubHost: o.Registries.LoginOf(config.HubHost)}
+	for host := range o.Registries.Configs {
+		logins[host] = o.Registries.LoginOf(host)
 	}
 	return imagecache.Registries{HostsDir: o.hostsDir(), Logins: logins}
 }
@@ -80,24 +74,15 @@ func (o Options) writeHosts() error {
 // hosts returns the hosts.toml of a registry. containerd asks the registry itself after its mirrors.
 func (o Options) hosts(name string) (string, error) {
 	r := o.Registries
-	mirror, ok := r.Mirrors[name]
-	if !ok {
-		mirror = r.Mirrors["*"]
+	mirrors, err := r.MirrorsOf(name)
+	if err != nil {
+		return "", err
 	}
 	text, listed := []byte(tlsSettings(r, name)+"[host]\n"), map[string]bool{o.Neighbours: true}
 	if o.Neighbours != "" {
 		text = fmt.Appendf(text, "[host.%s]\ncapabilities = ['pull']\n", quote(o.Neighbours))
 	}
-	prefixes := slices.Sorted(maps.Values(mirror.Rewrite))
-	for _, endpoint := range mirror.Endpoint {
-		u, err := config.MirrorURL(endpoint)
-		if err != nil {
-			return "", err
-		}
-		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/v2")
-		if len(prefixes) > 0 {
-			u.Path = path.Join(u.Path, strings.TrimSuffix(prefixes[0], "$1"))
-		}
+	for _, u := range mirrors {
 		if !listed[u.String()] {
 			text = fmt.Appendf(text, "[host.%s]\ncapabilities = ['pull', 'resolve']\noverride_path = true\n%s", quote(u.String()), tlsSettings(r, u.Host))
 		}
@@ -107,7 +92,7 @@ func (o Options) hosts(name string) (string, error) {
 }
 
 func tlsSettings(r config.Registries, host string) (text string) {
-	t := cmp.Or(r.Configs[host].TLS, r.Configs["*"].TLS)
+	t := r.TLSOf(host)
 	if t.CAFile != "" {
 		text += fmt.Sprintf("ca = %s\n", quote(pemtext.Path(t.CAFile)))
 	}

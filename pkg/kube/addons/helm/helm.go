@@ -5,6 +5,7 @@
 //	runs      which runs of Helm are under way, and when another may begin
 //	job       the arguments and files of a run
 //	release   what a run does; guard protects data, and hooks finds what it waits for
+//	registry  where an oci:// chart comes from
 //	protect   who may change the records of a release
 //	removed   API versions that a release has and the cluster has not
 //	report    what the HelmChart and `cairnctl status` say
@@ -37,6 +38,7 @@ import (
 	"k8s.io/client-go/util/flowcontrol"
 	"k8s.io/client-go/util/retry"
 
+	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/addons/deploy"
 	"github.com/cairn-os/cairn/pkg/kube/addons/event"
 	"github.com/cairn-os/cairn/pkg/kube/changes"
@@ -107,7 +109,9 @@ type Options struct {
 	Translators map[string]Translator
 	// Resolver lets Helm reach a repository that is a Service of the cluster.
 	Resolver Resolver
-	Log      *slog.Logger
+	// Registries returns the machine's mirrors, CAs and logins, which also count for oci:// charts.
+	Registries func() config.Registries
+	Log        *slog.Logger
 }
 
 // Controller keeps releases as their HelmCharts say.

@@ -18,6 +18,7 @@ import (
 
 	helmv1 "github.com/k3s-io/helm-controller/pkg/apis/helm.cattle.io/v1"
 	"helm.sh/helm/v4/pkg/chart/v2/loader"
+	releasev1 "helm.sh/helm/v4/pkg/release/v1"
 	corev1 "k8s.io/api/core/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -32,15 +33,20 @@ import (
 // maxStaticChart limits a chart in the static directory, in bytes. Helm keeps a release, with its chart, in a Secret of 1 MiB.
 const maxStaticChart = 16 << 20
 
+// chartFile is a job's chart, unless Helm downloads it.
+const chartFile = "./chart.tgz"
+
 // staticURL is where k3s serves the files of a server's folder static.
 const staticURL = "https://%{KUBERNETES_API}%/static/"
 
 // job is one run of Helm.
 type job struct {
-	args      []string
-	files     map[string][]byte // in its working directory
-	unwatched []string          // files whose changes cause no upgrade
-	policy    helmv1.FailurePolicy
+	args       []string
+	files      map[string][]byte // in its working directory
+	unwatched  []string          // files whose changes cause no upgrade
+	access     []string          // those of args that say how to download the chart
+	policy     helmv1.FailurePolicy
+	serverSide helmv1.ServerSide
 
 	// The following are for charts with a Translator.
 	ignored  []string // values of the HelmChartConfig
@@ -61,6 +67,29 @@ func (j *job) digest() string {
 		}
 	}
 	return fmt.Sprintf("%.16x", h.Sum(nil))
+}
+
+// after returns the job for a release with these revisions. What it changes is no part of the digest, and so causes no upgrade.
+func (j *job) after(revisions []*releasev1.Release) *job {
+	next := *j
+	// Without --reset-values, Helm takes those of the last revision if it gets none.
+	next.args = slices.Concat(j.args[:1], []string{"--reset-values"}, j.args[1:])
+	if !j.appliesServerSide(revisions) { // Helm would refuse the flag
+		next.args = slices.DeleteFunc(next.args, func(arg string) bool { return arg == "--force-conflicts=true" })
+	}
+	return &next
+}
+
+// appliesServerSide reports whether Helm will use server-side apply. Unless it is told, it does as for the newest revision.
+func (j *job) appliesServerSide(revisions []*releasev1.Release) bool {
+	switch {
+	case j.serverSide == helmv1.ServerSideFalse:
+		return false
+	case j.serverSide == helmv1.ServerSideTrue, upgradesFrom(revisions) == nil:
+		return true
+	}
+	newest := slices.MaxFunc(revisions, func(a, b *releasev1.Release) int { return a.Version - b.Version })
+	return newest.ApplyMethod == string(releasev1.ApplyMethodServerSideApply)
 }
 
 // flag adds a flag unless its value is empty or false.
@@ -100,15 +129,15 @@ func newJob(ctx context.Context, o Options, chart *helmv1.HelmChart, config helm
 	if config.FailurePolicy != "" && config.FailurePolicy != helmv1.FailurePolicyReinstall { // which is its default
 		j.policy = config.FailurePolicy
 	}
-	serverSide := cmp.Or(config.ServerSide, spec.ServerSide)
+	j.serverSide = cmp.Or(config.ServerSide, spec.ServerSide)
 	if spec.TakeOwnership {
-		serverSide = helmv1.ServerSideFalse
+		j.serverSide = helmv1.ServerSideFalse
 	}
 	j.flag("labels", chartLabel+"="+string(chart.UID))
 	j.flag("timeout", timeout(chart))
 	j.flag("create-namespace", spec.CreateNamespace)
 	j.flag("take-ownership", spec.TakeOwnership)
-	j.flag("server-side", string(serverSide))
+	j.flag("server-side", string(j.serverSide))
 	j.flag("force-conflicts", ptr.Deref(config.ForceConflicts, spec.ForceConflicts))
 	if err := j.values(ctx, secrets, spec.ValuesContent, spec.Values, spec.ValuesSecrets); err != nil {
 		return nil, err
@@ -125,19 +154,20 @@ func newJob(ctx context.Context, o Options, chart *helmv1.HelmChart, config helm
 	for _, key := range slices.Sorted(maps.Keys(spec.Set)) {
 		j.set(key, spec.Set[key])
 	}
-	const archive = "./chart.tgz"
-	source := archive
+	source := chartFile
 	switch path, isStatic := strings.CutPrefix(spec.Chart, staticURL); {
 	case spec.ChartContent != "":
-		if j.files[archive], err = base64.StdEncoding.DecodeString(spec.ChartContent); err != nil {
+		if j.files[chartFile], err = base64.StdEncoding.DecodeString(spec.ChartContent); err != nil {
 			return nil, fmt.Errorf("spec.chartContent: must be a chart's .tgz in base64: %w", err)
 		}
 	case isStatic:
-		j.files[archive], err = smallfile.Read(filepath.Join(o.Static, filepath.Clean("/"+path)), maxStaticChart)
+		j.files[chartFile], err = smallfile.Read(filepath.Join(o.Static, filepath.Clean("/"+path)), maxStaticChart)
 	case spec.Chart == "":
 		return nil, errors.New("needs spec.chart or spec.chartContent")
 	default:
+		before := len(j.args)
 		source, err = spec.Chart, j.repository(ctx, core, chart)
+		j.access = slices.Clone(j.args[before:])
 		if spec.Repo != "" && !strings.Contains(source, "://") {
 			source = filepath.Base(source) // k3s takes REPOSITORY/CHART, too
 		}

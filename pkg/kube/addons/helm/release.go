@@ -139,10 +139,16 @@ func (r *release) installOnce(ctx context.Context, j *job) error {
 	if err := r.mapRemovedAPIs(); err != nil {
 		return err
 	}
-	current, err := r.current()
+	j, err := r.download(ctx, j)
 	if err != nil {
 		return err
 	}
+	revisions, err := r.revisions()
+	if err != nil {
+		return err
+	}
+	j = j.after(revisions)
+	current := upgradesFrom(revisions)
 	if current != nil {
 		if err := r.guard(ctx, j, current); err != nil {
 			return err
