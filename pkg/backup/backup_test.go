@@ -135,6 +135,8 @@ func TestKindsOfKeys(t *testing.T) {
 	must(t, err)
 	locked, err := ssh.MarshalPrivateKeyWithPassphrase(private, "", []byte("unlock"))
 	must(t, err)
+	postQuantum, err := age.GenerateHybridIdentity()
+	must(t, err)
 	both := Keys{Recipients: []string{ageKey.Recipient().String(), strings.TrimSpace(string(ssh.MarshalAuthorizedKey(sshPublic))) + " ana@laptop"}}
 	server := newServer(t)
 	for _, tt := range []struct {
@@ -143,6 +145,7 @@ func TestKindsOfKeys(t *testing.T) {
 		keyFile string
 	}{
 		{"age", both, "# created: today\n" + ageKey.String() + "\n"},
+		{"post-quantum", Keys{Recipients: []string{postQuantum.Recipient().String()}}, postQuantum.String() + "\n"},
 		{"ssh", both, string(pem.EncodeToMemory(open))},
 		{"ssh with a passphrase", both, string(pem.EncodeToMemory(locked))},
 		{"passphrase from Windows", Keys{Passphrase: "oven tulip gravel"}, "\uFEFFoven tulip gravel\r\n"},

@@ -1,6 +1,7 @@
 package imagecache
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/containerd/containerd/v2/core/images"
+	"github.com/containerd/containerd/v2/core/images/archive"
 	"github.com/containerd/containerd/v2/core/metadata"
 	"github.com/containerd/containerd/v2/plugins/content/local"
 	"github.com/distribution/reference"
@@ -36,6 +38,7 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/cairn-os/cairn/hack/ctrexport"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -357,6 +360,28 @@ func parsed(t *testing.T, image string) reference.Named {
 	name, err := reference.ParseDockerRef(image)
 	must(t, err)
 	return name
+}
+
+func TestArchiveWithOneOfThreePlatforms(t *testing.T) {
+	s := newShop(t)
+	s.status.Store(http.StatusNotFound)
+	ctx, image := inKubernetes(t.Context()), s.host+"/file:1"
+	made, err := mutate.ConfigFile(empty.Image, &v1.ConfigFile{OS: "linux", Architecture: "amd64"})
+	must(t, err)
+	file, sum := ctrexport.Archive(t, image, made, "386", "arm64")
+	index, err := archive.ImportIndex(ctx, s.a.Store.Content, bytes.NewReader(file))
+	must(t, err)
+	targets, err := images.Children(ctx, s.a.Store.Content, index)
+	must(t, err)
+	must(t, s.a.Store.save(ctx, images.Image{Name: image, Target: targets[0], Labels: map[string]string{"io.cri-containerd.pinned": "pinned"}}))
+	if found := s.a.find(ctx, parsed(t, image), arm64); len(found) > 0 {
+		t.Error("the server offers a platform whose blobs it lacks")
+	}
+	byDigest := s.host + "/file@" + sum.String()
+	s.run("shop", "digest", byDigest)
+	s.a.sync(t.Context(), s.client, s.now) // until then, b waits for its download
+	s.after(0, s.b)
+	s.want("by the digest of the index", s.b, byDigest, sum.String())
 }
 
 func TestArchiveOfOneServerReachesTheOthers(t *testing.T) {
