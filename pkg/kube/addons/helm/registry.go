@@ -104,28 +104,42 @@ func (e endpoint) pullJob(j *job, registry, repository, dir string) (*job, error
 	}
 	pull := &job{args: []string{"pull"}, files: maps.Clone(j.files)}
 	pull.flag("destination", dir)
-	if e.url.Scheme == "http" {
+	isNamed := e.url.Host == registry
+	if e.url.Scheme == "http" || isNamed && slices.Contains(j.access, "--plain-http=true") {
 		pull.flag("plain-http", true) // Helm ignores it beside any flag for TLS
-	} else {
-		pull.flag("insecure-skip-tls-verify", e.tls.InsecureSkipVerify)
-		if e.tls.CAFile != "" {
-			pull.flag("ca-file", pemtext.Path(e.tls.CAFile))
-		}
-		if e.tls.CertFile != "" {
-			pull.flag("cert-file", pemtext.Path(e.tls.CertFile))
-			pull.flag("key-file", pemtext.Path(e.tls.KeyFile))
-		}
+	} else if err := pull.tls(e.tls); err != nil {
+		return nil, err
 	}
 	if e.login != (config.RegistryAuth{}) {
 		pull.file("registry-config", e.dockerConfig())
 	}
 	for _, arg := range j.access { // of two flags, the later one counts
-		if e.url.Host == registry || strings.HasPrefix(arg, "--version=") {
+		if isNamed || strings.HasPrefix(arg, "--version=") {
 			pull.args = append(pull.args, arg)
 		}
 	}
 	pull.args = append(pull.args, "--", ociScheme+path.Join(e.url.Host, prefix, repository))
 	return pull, nil
+}
+
+// tls adds the flags for the machine's TLS settings.
+func (j *job) tls(settings config.RegistryTLS) error {
+	j.flag("insecure-skip-tls-verify", settings.InsecureSkipVerify)
+	if settings.CertFile != "" {
+		j.flag("cert-file", pemtext.Path(settings.CertFile))
+		j.flag("key-file", pemtext.Path(settings.KeyFile))
+	}
+	if settings.CAFile == "" {
+		return nil
+	}
+	// containerd trusts the CA beside the machine's, and Helm would trust it in their place.
+	own, err := os.ReadFile(settings.CAFile)
+	if err != nil {
+		return err
+	}
+	trusted, _ := os.ReadFile(config.TrustBundle) // without it, the machine trusts no other
+	j.file("ca-file", slices.Concat(trusted, []byte("\n"), pemtext.Decode(own)))
+	return nil
 }
 
 // dockerConfig returns the login in the format of Docker's config.json.

@@ -1,6 +1,10 @@
 package helm
 
 import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,5 +51,31 @@ func TestPullJobs(t *testing.T) {
 		if diff := cmp.Diff(tt.want, got); diff != "" {
 			t.Errorf("%s: %s", tt.name, diff)
 		}
+	}
+}
+
+// TestCAForAllRegistries wants charts to keep working that need a public CA, or no TLS.
+func TestCAForAllRegistries(t *testing.T) {
+	ca := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(ca, []byte("the shop's CA"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	endpoints, err := endpointsOf(config.Registries{Configs: map[string]config.Registry{"*": {TLS: config.RegistryTLS{CAFile: ca}}}}, "a.test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	pull := func(access ...string) *job {
+		j, err := endpoints[0].pullJob(&job{access: access, files: map[string][]byte{}}, "a.test", "app", "dir")
+		if err != nil {
+			t.Fatal(err)
+		}
+		return j
+	}
+	public, _ := os.ReadFile(config.TrustBundle) // this machine may have none
+	if got := pull().files["ca-file-0"]; !bytes.Contains(got, public) || !bytes.Contains(got, []byte("the shop's CA")) {
+		t.Error("Helm does not trust both the machine's CAs and that of the settings")
+	}
+	if args := pull("--plain-http=true").args; slices.Contains(args, "--ca-file=ca-file-0") {
+		t.Errorf("with plainHTTP the arguments are %q; want none for TLS", args)
 	}
 }
