@@ -43,10 +43,15 @@ func read(name, vendor string) ([]byte, error) {
 	return data[attributesSize:], nil
 }
 
-// Write sets a global variable so that it survives a restart. Empty data delete the variable. Each call writes to the firmware's
-// flash memory.
-func Write(name string, data []byte) error {
-	if err := write(filepath.Join(dir, name+"-"+global), data); err != nil {
+// Write sets a global variable so that it survives a restart. Empty data delete the variable. It spares the firmware's flash memory
+// if the variable holds data already.
+func Write(name string, data []byte) error { return update(name, global, data) }
+
+func update(name, vendor string, data []byte) error {
+	if now, err := read(name, vendor); err == nil && bytes.Equal(now, data) {
+		return nil
+	}
+	if err := write(filepath.Join(dir, name+"-"+vendor), data); err != nil {
 		return fmt.Errorf("write UEFI variable %s: %w", name, err)
 	}
 	return nil

@@ -29,7 +29,7 @@ func TestPreferCurrent(t *testing.T) {
 		"\x02\x00\x01\x00":         "\x02\x00\x01\x00",
 		"\x01\x00":                 "\x02\x00\x01\x00",
 	} {
-		firmware(t, map[string]string{"BootCurrent-" + global: current, "BootOrder-" + global: order})
+		firmware(t, map[string]string{"BootCurrent-" + global: current, "BootOrder-" + global: order, "Boot0002-" + global: "a disk"})
 		if err := PreferCurrent(); err != nil {
 			t.Fatal(err)
 		}
