@@ -6,26 +6,21 @@ package netboot
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
-	"os"
 	"path"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/pin/tftp/v3"
 	"golang.org/x/net/netutil"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
 	"github.com/cairn-os/cairn/pkg/boot/firewall"
-	"github.com/cairn-os/cairn/pkg/boot/firmware"
 	"github.com/cairn-os/cairn/pkg/cluster/throttle"
 	"github.com/cairn-os/cairn/pkg/config"
 )
@@ -90,49 +85,6 @@ func Run(ctx context.Context, o Options) error {
 
 // mostTransfers bounds the connections of TFTP, and those of HTTP.
 const mostTransfers = 32
-
-func serveTFTP(ctx context.Context, o Options) error {
-	conn, err := net.ListenPacket("udp4", fmt.Sprint(":", firewall.TFTPPort))
-	if err != nil {
-		return err
-	}
-	transfers := make(chan struct{}, mostTransfers)
-	requests := &throttle.Throttle{Name: "TFTP", Each: 20, All: 50, Log: o.Log}
-	server := tftp.NewServer(func(name string, to io.ReaderFrom) error {
-		client := to.(tftp.OutgoingTransfer).RemoteAddr()
-		if !requests.Allow(client.IP.String()) {
-			return errors.New("busy")
-		}
-		select {
-		case transfers <- struct{}{}:
-			defer func() { <-transfers }()
-		default:
-			return errors.New("busy")
-		}
-		f, err := o.openTFTP(path.Base(name), client)
-		if err != nil {
-			return errors.New("no such file")
-		}
-		defer f.Close()
-		_, err = to.ReadFrom(f)
-		return err
-	}, nil)
-	server.SetTimeout(time.Second)
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { server.Shutdown(); conn.Close() })()
-	return server.Serve(conn) // on anything but a plain socket it sends blocks of 512 bytes
-}
-
-// openTFTP opens a file for a client.
-func (o Options) openTFTP(name string, client net.UDPAddr) (io.ReadCloser, error) {
-	if slices.ContainsFunc(loaders[o.Target], func(l loader) bool { return l.file == name }) {
-		return os.Open(path.Join(LoaderDir, name))
-	}
-	if o.Target == "arm64" && slices.Contains([]string{"env", Kernel, whole}, name) {
-		return o.openForUBoot(name, client)
-	}
-	return openFirmware(firmware.Dir, name, client)
-}
 
 func host(address string) string {
 	h, _, _ := net.SplitHostPort(address) // it comes from the kernel
