@@ -128,7 +128,7 @@ func (s *System) holdsCairn(disk *os.File, erased bool) bool {
 
 // The parts of a master boot record: the length of its code, where its four entries begin, and the type of the entry that
 // protects a GPT.
-const mbrCode, mbrEntries, mbrProtective = 440, 446, 0xee
+const mbrCode, mbrEntries, mbrProtective, mbrActive = 440, 446, 0xee, 0x80
 
 // erasedByInstaller reports whether an installation has begun to erase the disk, and nobody has partitioned it since. Other
 // programs leave the installer's boot code in place, so that alone proves nothing.

@@ -198,7 +198,8 @@ func (w *writer) eraseDeleted() error {
 	return blockdev.ZeroUnusedFAT(system.Path())
 }
 
-// writeBootSector copies the code for a BIOS, and the MBR's entries if they are those for a Raspberry Pi.
+// writeBootSector copies the code for a BIOS, and the MBR's entries if they are those for a Raspberry Pi. It passes on the active flag
+// that an owner has set for an old BIOS. It never sets that by itself, because some UEFIs refuse such a disk.
 func (w *writer) writeBootSector() error {
 	own := make([]byte, 512)
 	if _, err := w.from.ReadAt(own, 0); err != nil {
@@ -206,6 +207,11 @@ func (w *writer) writeBootSector() error {
 	}
 	if own[mbrEntries+4] != mbrProtective && w.sector == 512 {
 		return w.put(own, 0)
+	}
+	if own[mbrEntries] == mbrActive {
+		if err := w.put([]byte{mbrActive}, mbrEntries); err != nil {
+			return err
+		}
 	}
 	return w.put(own[:mbrCode], 0)
 }
