@@ -21,6 +21,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"github.com/cairn-os/cairn/pkg/backup/schedule"
+	"github.com/cairn-os/cairn/pkg/boot/bootentry"
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/boot/status"
@@ -85,6 +86,8 @@ type Machine struct {
 	synced chan struct{}
 	// secureBoot says that the firmware has started the machine with Secure Boot on.
 	secureBoot bool
+	// spareLoader names the boot partition that the firmware has started in place of CAIRN_SYS.
+	spareLoader string
 
 	mu        sync.Mutex // guards all below
 	node      status.Node
@@ -111,6 +114,9 @@ func New(opt Options) (*Machine, error) {
 		node: status.Node{Name: opt.Node, Reason: nodewatch.ReasonNoKubeconfig}, synced: make(chan struct{}, 1),
 	}
 	m.links, m.secureBoot = &links{site: site{opt}}, efi.SecureBoot()
+	if !m.boot.shared {
+		m.spareLoader = bootentry.SpareLoader()
+	}
 	m.inspector = inspect.New(inspect.OwnPaths())
 	if opt.KeepTime {
 		m.clock = m.newClock()
@@ -323,7 +329,7 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	st.LoaderProblem = m.loaderProblem
 	m.mu.Unlock()
 	if !m.boot.shared {
-		st.SecureBoot = new(m.secureBoot)
+		st.SecureBoot, st.SpareLoader = new(m.secureBoot), m.spareLoader
 	}
 	if m.opt.Kubeconfig != "" {
 		node = confirmed(node, st.Processes)

@@ -107,6 +107,8 @@ var (
 		"Replace it by that of `cairnctl token create` on a server.")
 	BootLoaderNotRenewed = define("BootLoaderNotRenewed", Warning, Settings, "A PC's disk did not get the shim and GRUB of the running release.",
 		"See `cairnctl help secure-boot`.")
+	SpareLoaderStarted = define("SpareLoaderStarted", Warning, Settings, "A PC's firmware has started a slot's boot partition, not CAIRN_SYS.",
+		"In the firmware's setup, put the boot entry Cairn first. See `cairnctl help install`.")
 	UpgradeStalled = define("UpgradeStalled", Warning, Settings, "An upgrade has stopped or was refused before its trial.",
 		"See `cairnctl upgrade status`.")
 	UpgradeRolledBack = define("UpgradeRolledBack", Warning, Settings, "The machine has rolled back from the last release that it tried.",

@@ -71,6 +71,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "slot", Run: m.findSlot, Timeout: time.Minute, RunWhen: slots},
 		{Name: "retire", Run: m.retire, Timeout: retireTimeout, RunWhen: m.isRetired},
 		{Name: "unlock", Run: m.unlockData, Timeout: unlockTimeout, RunWhen: hardware},
+		{Name: "boot entry", Run: m.addBootEntry, Timeout: time.Minute, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "data", Run: m.data.mount, Timeout: checkTimeout, RunWhen: hardware},
 		{Name: "reset", Run: m.reset, Timeout: resetTimeout},
 		{Name: "format", Run: m.migration.check, Timeout: time.Minute},

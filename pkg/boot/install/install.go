@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/cairn-os/cairn/pkg/boot/bootargs"
+	"github.com/cairn-os/cairn/pkg/boot/bootentry"
 	"github.com/cairn-os/cairn/pkg/boot/bootloader"
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
 	"github.com/cairn-os/cairn/pkg/boot/live"
@@ -31,6 +32,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
+	"github.com/cairn-os/cairn/pkg/linux/efi"
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/smallfile"
 )
@@ -136,10 +138,26 @@ func (s *System) Install(ctx context.Context, d Disk, o Options) (err error) {
 	if err := s.write(ctx, w, action, o); err != nil {
 		return fmt.Errorf("installation incomplete: %w", err)
 	}
+	registerBootEntry(d, o.Progress)
 	if action == TakeOver {
 		return s.WipeCopy(d, o.Progress)
 	}
 	return nil
+}
+
+// registerBootEntry makes a PC's UEFI start d next. A failure is a warning, because most firmware finds the disk by itself.
+func registerBootEntry(d Disk, progress func(string)) {
+	if !bootentry.Wanted(d.Name) {
+		return
+	}
+	place := efi.Next
+	if d.Encrypted { // its key may be sealed to the way by which the firmware starts it now
+		place = efi.Last
+	}
+	progress("add a boot entry to the firmware")
+	if err := bootentry.Register(d.Name, place); err != nil {
+		progress(fmt.Sprintf("warning: %v; if the disk does not start, see `cairnctl help install`", err))
+	}
 }
 
 // write does all that changes the disk.

@@ -217,6 +217,9 @@ func (d *diagnosis) upgrades() {
 	if d.LoaderProblem != "" {
 		d.add(problem.BootLoaderNotRenewed.New("the boot loader", "%s", d.LoaderProblem))
 	}
+	if d.SpareLoader != "" {
+		d.add(problem.SpareLoaderStarted.New("", "the firmware has started the spare boot loader on %s, so an upgrade can lock a disk that the TPM unlocks", d.SpareLoader))
+	}
 }
 
 // backups finds errors only in backups that the owner has configured.

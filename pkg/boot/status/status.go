@@ -53,6 +53,8 @@ type Status struct {
 	SecureBoot *bool `json:"secure_boot,omitempty"`
 	// LoaderProblem says why a PC's disk did not get the shim and GRUB of the running release. It does not change the verdict.
 	LoaderProblem string `json:"loader_problem,omitempty"`
+	// SpareLoader names the slot's boot partition that a PC's firmware has started in place of CAIRN_SYS. It does not change the verdict.
+	SpareLoader string `json:"spare_loader,omitempty"`
 	// WrittenBytes is what went to the disks in this boot, by process; also "pods", and "other" for the file system itself.
 	WrittenBytes map[string]int64 `json:"written_bytes,omitempty"`
 	Board        *Board           `json:"board,omitempty"` // nil without a device tree
