@@ -291,4 +291,11 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	shows(t, server, "cairnctl --node till-31 version", `^\d`)
 	answers(t, server, "cairnctl --node till-31 recovery-key", `^\d{5}(-\d{5}){7}$`)
 	shows(t, server, "cairnctl --node till-31 status -o json", `"unlocked_by": "tpm",\s+"tpm": true\s+}`)
+
+	t.Log("after a power cut the PC is up before its server")
+	must(t, server.Kill())
+	must(t, m.Kill())
+	m.o.Drive, m.next = slices.Concat(m.o.Drive, onlyPXEv4), 0
+	power(t, m.VM)
+	m.sees(t, byTPM, booted)
 }

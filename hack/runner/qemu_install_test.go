@@ -136,7 +136,7 @@ func TestVMInstallAsks(t *testing.T) {
 	answer(m, `Type "vdb" to continue: `, "vdb")
 	expect(t, m, `ALL OF /dev/vdb`, `Cairn is installed on /dev/vdb`)
 	restart(t, m, large)
-	expect(t, m, `was grown to the end`, `node till-2, slot a \(confirmed\)`)
+	expect(t, m, byEntry, `was grown to the end`, `node till-2, slot a \(confirmed\)`)
 	shows(t, m, "cat /sys/block/vda/queue/logical_block_size", `^4096`)
 }
 

@@ -115,11 +115,8 @@ func (m *machine) keepSealed(ctx context.Context) error {
 		if sealed = s.TPM != nil; !sealed {
 			return nil
 		}
-		if m.data.unlocked.By == status.ByTPM && s.TPM.NextLoader != nil {
-			events, errLog := tpm.ReadLog(tpm.LogPath)
-			if installed, err := loader.Installed(v.System.Path); errors.Join(errLog, err) == nil { // else the next boot settles it
-				s.TPM.SettleLoader(events, installed.ID())
-			}
+		if m.data.unlocked.By == status.ByTPM {
+			settleBoots(s.TPM, v.System.Path)
 		}
 		running, err := encryption.CommandLine()
 		s.TPM.AllowSettings(m.config.Cairn, running)
@@ -133,6 +130,21 @@ func (m *machine) keepSealed(ctx context.Context) error {
 		notLearnt = fmt.Errorf("the key is not sealed to the TPM, so the next start needs %s again: %w", status.UnlockerName(m.data.unlocked.By), notLearnt)
 	}
 	return errors.Join(notLearnt, v.WriteMark(encryption.Mark{Sealed: sealed}))
+}
+
+// settleBoots updates b from the event log of a boot that the TPM has unlocked. What it cannot read, it leaves to the next boot.
+func settleBoots(b *encryption.Boots, system string) {
+	events, err := tpm.ReadLog(tpm.LogPath)
+	if err != nil {
+		return
+	}
+	b.AllowDirect(events)
+	if b.NextLoader == nil {
+		return
+	}
+	if installed, err := loader.Installed(system); err == nil {
+		b.SettleLoader(events, installed.ID())
+	}
 }
 
 // mustLearn reports whether the TPM should have unlocked this boot, and has not.

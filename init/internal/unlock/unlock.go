@@ -11,6 +11,7 @@ import (
 	"log"
 	"os"
 
+	"github.com/cairn-os/cairn/pkg/boot/bootentry"
 	"github.com/cairn-os/cairn/pkg/boot/encryption"
 	"github.com/cairn-os/cairn/pkg/boot/loader"
 	"github.com/cairn-os/cairn/pkg/boot/measured"
@@ -160,8 +161,14 @@ func (u Unlocker) restart(next step, f facts) error {
 	return ErrRestart
 }
 
+// comeStraightBack puts this disk first in the boot order. It prefers the entry that has just started the disk, because that one is
+// known to work. After iPXE the current entry is the network's.
 func (u Unlocker) comeStraightBack() {
-	if err := efi.PreferCurrent(); err != nil {
+	events, _ := tpm.ReadLog(tpm.LogPath) // Detour has read it
+	if !measured.ByNetwork(events) && efi.PreferCurrent() == nil {
+		return
+	}
+	if err := bootentry.Register(u.Disk, efi.Next); err != nil {
 		u.Log.Printf("this disk cannot be put first in the boot order: %v", err)
 	}
 }

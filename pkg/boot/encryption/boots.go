@@ -93,6 +93,14 @@ func (s *State) Learn(r Running) error {
 	return nil
 }
 
+// AllowDirect is for a boot that the TPM has unlocked. Release 0.1.0 sealed the key of a netbooted PC to the way through iPXE, which
+// needs a server. AllowDirect adds the way without it.
+func (b *Boots) AllowDirect(log []tpm.Event) {
+	if direct := b.Template.Direct(log); len(direct) < len(b.Template) {
+		b.Template, b.OldTemplate = direct, b.Template
+	}
+}
+
 // commandLine returns the kernel's command line as images/grub.cfg puts it together.
 func (b *Boots) commandLine(s slot.Slot, console config.SerialConsole, arguments string) string {
 	line := fmt.Sprintf("BOOT_IMAGE=/vmlinuz cairn.slot=%s cairn.bootpart=%s %s %s %s",

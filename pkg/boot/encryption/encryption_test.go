@@ -182,6 +182,29 @@ func TestRecoveryKeepsTheUsualBoot(t *testing.T) {
 	p.wantOpens(false, start{"grub 1", "thief", lineA})
 }
 
+// Release 0.1.0 did not see that a program before shim came from the network, and sealed the key to it.
+func TestKeySealedToIPXEOpensWithoutIt(t *testing.T) {
+	p := newPC(t)
+	p.menu = true // stands for iPXE
+	running := p.boot(first)
+	must(t, p.Update(t.Context(), func(s *State) error {
+		s.TPM = nil
+		return s.Learn(running)
+	}))
+	p.menu = false
+	p.wantOpens(false, first)
+
+	fromMAC := slices.Concat([]byte{3, 11, 37, 0}, make([]byte, 33), []byte{0x7f, 0xff, 4, 0})
+	running.Log[0].Data = slices.Concat(make([]byte, 24), []byte{byte(len(fromMAC))}, make([]byte, 7), fromMAC)
+	for range 2 {
+		p.update(func(b *Boots) { b.AllowDirect(running.Log) })
+	}
+	for _, p.menu = range []bool{false, true} {
+		p.wantOpens(true, first)
+		p.wantOpens(false, start{"grub 1", "thief", lineA})
+	}
+}
+
 // A thief changes the console and the arguments, and waits until the owner types the recovery key.
 func TestRecoveryDoesNotSealForeignSettings(t *testing.T) {
 	p := newPC(t)

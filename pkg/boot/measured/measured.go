@@ -15,6 +15,7 @@ import (
 	"slices"
 	"unicode/utf16"
 
+	"github.com/cairn-os/cairn/pkg/linux/efi"
 	"github.com/cairn-os/cairn/pkg/linux/tpm"
 )
 
@@ -72,7 +73,29 @@ var ErrDetour = errors.New("the firmware tried another boot device first; put th
 // Detour reports whether the log is that of a boot with ErrDetour.
 func Detour(log []tpm.Event) bool {
 	return slices.ContainsFunc(log, func(e tpm.Event) bool {
-		return e.PCR == 4 && bytes.HasPrefix(e.Data, []byte("Returning from EFI Application"))
+		return isDownload(e) || e.PCR == 4 && bytes.HasPrefix(e.Data, []byte("Returning from EFI Application"))
+	})
+}
+
+// ByNetwork reports whether the log has the detour in which a program from the network, such as iPXE, starts the disk. The firmware's
+// current boot entry is then that of the network.
+func ByNetwork(log []tpm.Event) bool { return slices.ContainsFunc(log, isDownload) }
+
+// isDownload reports whether e measures a program from the network. Its data are then a UEFI_IMAGE_LOAD_EVENT: three numbers, the
+// size of a device path, and that path.
+func isDownload(e tpm.Event) bool {
+	const sizeAt, pathAt = 24, 32
+	if e.PCR != 4 || len(e.Data) < pathAt {
+		return false
+	}
+	path := e.Data[pathAt:]
+	return binary.LittleEndian.Uint64(e.Data[sizeAt:]) <= uint64(len(path)) && efi.IsDownload(path)
+}
+
+// Direct returns t without the programs that came from the network in the boot with this log.
+func (t Template) Direct(log []tpm.Event) Template {
+	return slices.DeleteFunc(slices.Clone(t), func(s Step) bool {
+		return slices.ContainsFunc(log, func(e tpm.Event) bool { return isDownload(e) && s == Step{PCR: e.PCR, Digest: e.Digest} })
 	})
 }
 

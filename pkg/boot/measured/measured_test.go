@@ -1,6 +1,7 @@
 package measured
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -67,6 +68,23 @@ func TestLearnRefuses(t *testing.T) {
 	}
 	if _, err := Learn(logOf(running), replay(detour), running); err == nil || !strings.Contains(err.Error(), "value of PCR 4") {
 		t.Errorf("Learn() of a log that hides an event = %v; want a refusal", err)
+	}
+}
+
+// ipxe is the event of a program that the firmware has loaded by PXE. Its device path is a MAC and the end.
+var ipxe = tpm.Event{PCR: 4, Digest: tpm.Digest{13}, Data: slices.Concat(
+	make([]byte, 24), []byte{41, 0, 0, 0, 0, 0, 0, 0}, []byte{3, 11, 37, 0}, make([]byte, 33), []byte{0x7f, 0xff, 4, 0})}
+
+func TestStartByNetwork(t *testing.T) {
+	running := bootOf(1, "cairn.slot=a")
+	log := slices.Insert(logOf(running), 3, ipxe)
+	if _, err := Learn(log, replay(log), running); !errors.Is(err, ErrDetour) || !ByNetwork(log) {
+		t.Errorf("Learn() = %v, and ByNetwork() = %v; want a detour by the network", err, ByNetwork(log))
+	}
+	optionROM := ipxe
+	optionROM.PCR = 2
+	if Detour(append(logOf(running), optionROM)) {
+		t.Error("Detour() = true for the driver of a network card")
 	}
 }
 
