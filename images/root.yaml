@@ -25,6 +25,7 @@ packages:
   - wpasupplicant   # Wi-Fi
   - wireless-regdb  # ... and which channels a country allows
   - openssl-provider-legacy # ... and the old ciphers inside of PEAP
+  - qemu-guest-agent # tells a hypervisor the machine's addresses
 
 # Dependencies of maintainer scripts, which never run, and tools of no use here.
 without:
@@ -34,6 +35,7 @@ without:
   - init-system-helpers
   - keyutils
   - libevent-core-2.1-7t64
+  - libffi8
   - libnfsidmap1
   - libpam0g
   - libwbclient0
@@ -69,6 +71,7 @@ remove:
   - etc/network
   - etc/nfs.conf.d
   - etc/nftables.conf
+  - etc/qemu
   - etc/request-key.d    # Kerberos for volumes, with what belongs to it below
   - etc/rpc
   - etc/wpa_supplicant
@@ -80,6 +83,11 @@ remove:
   - usr/lib/*-linux-*/engines-3
   - usr/bin/aa-*
   - usr/lib/*-linux-*/gconv
+  - usr/lib/*-linux-*/glib-2.0 # the guest agent needs only GLib's core
+  - usr/lib/*-linux-*/libgio-*
+  - usr/lib/*-linux-*/libgobject-*
+  - usr/lib/*-linux-*/libgthread-*
+  - usr/lib/*-linux-*/liburing-ffi.*
   - usr/lib/*-linux-*/krb5
   - usr/lib/*-linux-*/security
   - usr/lib/NetworkManager
@@ -185,6 +193,7 @@ links:
   usr/sbin/halt: init
   usr/sbin/poweroff: init
   usr/sbin/reboot: init
+  usr/sbin/shutdown: init # the guest agent calls it
   etc/mtab: ../proc/self/mounts
   usr/lib/firmware/regulatory.db: regulatory.db-upstream
   usr/lib/firmware/regulatory.db.p7s: regulatory.db.p7s-upstream # Debian's kernel wants the signature

@@ -1,5 +1,5 @@
 // Command init is PID 1 of a machine, in both of its stages: early in the initramfs, then system on the real root. It
-// is also the commands reboot, poweroff and halt.
+// is also the commands reboot, poweroff, halt and shutdown.
 package main
 
 import (
@@ -10,8 +10,8 @@ import (
 
 func main() {
 	switch name := filepath.Base(os.Args[0]); {
-	case name == "reboot", name == "poweroff", name == "halt":
-		if err := ask(name); err != nil {
+	case name == "reboot", name == "poweroff", name == "halt", name == "shutdown":
+		if err := ask(name, os.Args[1:]); err != nil {
 			fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
 			os.Exit(1)
 		}

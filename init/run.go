@@ -126,14 +126,14 @@ func container(args []string) int {
 	return exitPowerOff
 }
 
-// ask asks the running init to stop the node. halt does the same as poweroff.
-func ask(name string) error {
+// ask asks the running init to stop the node.
+func ask(name string, args []string) error {
+	verb, err := stopVerb(name, args)
+	if err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	verb := initctl.VerbPowerOff
-	if name == "reboot" {
-		verb = initctl.VerbReboot
-	}
 	if err := (initctl.Client{Path: initctl.Path}).Do(ctx, initctl.Request{Verb: verb}); err != nil {
 		if errors.Is(err, os.ErrPermission) {
 			return errors.New("only root may do that")

@@ -23,6 +23,8 @@ type devices struct {
 	log      *log.Logger
 	powerOff func()
 	modules  *module.Loader // nil until start has found the modules
+
+	portsChanged func() // is told of each event of a virtio port
 }
 
 // start loads the drivers of all devices. From then on it loads those of new devices, and reports dm-verity's errors.
@@ -85,6 +87,8 @@ func (d *devices) handle(ctx context.Context, e uevent.Event) {
 	switch {
 	case e.Action == "add" && strings.HasPrefix(name, "input/event"):
 		d.watchButton(ctx, "/dev/"+name)
+	case e.Subsystem() == "virtio-ports":
+		d.portsChanged()
 	case e.Subsystem() == "tty" && strings.HasPrefix(name, "tty"):
 		if err := nameSerialPort(e, name); err != nil {
 			d.log.Printf("hotplug: %v", err)

@@ -107,6 +107,7 @@ func (m *machine) bootPhases() []sequence.Phase {
 		{Name: "commands", Run: late, Timeout: commandTimeout, Policy: sequence.Report},
 		{Name: "restore volumes", Run: m.restoreVolumes, Timeout: resetTimeout, Policy: sequence.Report},
 		{Name: status.SeedBackupPhase, Run: m.restoreSeed, Timeout: resetTimeout, Policy: sequence.Report, RunWhen: hasSeedBackup},
+		{Name: "guest agent", Run: m.guestAgent.start, Timeout: 30 * time.Second, Policy: sequence.Report, RunWhen: hardware},
 		{Name: "services", Run: m.startServices, Timeout: time.Minute},
 	}
 }

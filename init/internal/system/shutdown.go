@@ -65,6 +65,7 @@ func (m *machine) shutdownPhases(action power.Action) []sequence.Phase {
 	return []sequence.Phase{
 		{Name: "stop services", Policy: sequence.Report, Timeout: 90 * time.Second, Run: func(context.Context) error {
 			m.services.stop()
+			m.guestAgent.stop()
 			return nil
 		}},
 		{Name: "hand data back", Policy: sequence.Report, Timeout: 10 * time.Second, Run: m.migration.handBack, RunWhen: onTrial},

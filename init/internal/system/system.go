@@ -54,6 +54,7 @@ type machine struct {
 	data       dataPartition // zero in a container
 	disk       diskWatch     // over it
 	wifi       wifi
+	guestAgent guestAgent
 	slot       runningSlot
 	services   runningServices
 	migration  migration
@@ -79,6 +80,8 @@ func newMachine(opt Options, r *reaper.Reaper, abort context.CancelCauseFunc) *m
 	m.data.commands, m.data.errors.log, m.wifi.commands = &m.commands, opt.Log, &m.commands
 	m.clock = clock{log: opt.Log, ofHost: opt.Container}
 	m.devices = devices{log: opt.Log, powerOff: func() { m.request(power.PowerOff) }}
+	m.guestAgent = guestAgent{commands: &m.commands, changed: make(chan struct{}, 1)}
+	m.devices.portsChanged = m.guestAgent.portsChanged
 	m.migration.data.Root = "/"
 	m.slot.log, m.slot.since, m.slot.processes = opt.Log, opt.Since, m.services.status
 	m.slot.restart = func(cause error) { m.abort(cause); m.request(power.Reboot) }
