@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -115,7 +116,13 @@ func TestVMGuestAgent(t *testing.T) {
 	h.wants(t, "guest-ping", "", `"return"`)
 	lacks(t, does(t, m, "cairnctl status --verbose || true"), "qemu-ga|guest agent:")
 
+	from := m.Console().Len()
 	h.send(t, "guest-shutdown", `"mode": "reboot"`) // it has no answer
+	line, _, err := m.Console().Wait(within(t, bootLimit), regexp.MustCompile(`the node is down|Linux version`), from)
+	must(t, err)
+	if !strings.Contains(line.Text, "the node is down") {
+		t.Fatal("the machine was reset instead of shut down")
+	}
 	expect(t, m, "the node is down: reboot", "services started")
 	shows(t, m, agents, "qemu-ga")
 	h.wants(t, "guest-ping", "", `"return"`)
