@@ -10,7 +10,7 @@ import (
 // kairosKeys are keys of the top level that Kairos has, and neither Cairn nor cloud-init.
 var kairosKeys = []string{
 	"k3s", "k3s-agent", "k0s", "k0s-worker", "p2p", "kubevip", "stages", "bundles", "kcrypt", "grub_options", "config_url",
-	"cloud-init-paths", "bind-pcrs", "bind-public-pcrs",
+	"cloud-init-paths", "bind-pcrs", "bind-public-pcrs", "logs", "phonehome", "ssh-source", "p2p-source", "image-checksum",
 }
 
 const migrateKairos = "translate it with `cairnctl config migrate FILE`; see `cairnctl help kairos`"
