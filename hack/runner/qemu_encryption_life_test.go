@@ -287,7 +287,7 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	m := &watched{VM: newBlankMachine(t, wire, server.o.Pace, vm.UEFI, 31, true, nil)}
 	m.o.TPM = true
 	power(t, m.VM)
-	m.sees(t, `This machine is approved`, `the data partition is encrypted`, byTPM, `node till-31 Ready`)
+	m.sees(t, `This machine is approved`, `the data partition is encrypted`, `restart from this disk`, byTPM, `node till-31 Ready`)
 	shows(t, server, "cairnctl --node till-31 version", `^\d`)
 	answers(t, server, "cairnctl --node till-31 recovery-key", `^\d{5}(-\d{5}){7}$`)
 	shows(t, server, "cairnctl --node till-31 status -o json", `"unlocked_by": "tpm",\s+"tpm": true\s+}`)
@@ -297,5 +297,5 @@ func TestVMEncryptedNetboot(t *testing.T) {
 	must(t, m.Kill())
 	m.o.Drive, m.next = slices.Concat(m.o.Drive, onlyPXEv4), 0
 	power(t, m.VM)
-	m.sees(t, byTPM, booted)
+	m.sees(t, `restart from this disk`, byTPM, booted)
 }
