@@ -64,11 +64,10 @@ cairn: {server_url: 'https://10.0.3.2:1', token: none}
 		expect(t, m, "services started")
 		noPhaseFailed(t, m)
 		command(t, m, "true") // SSH answers
-		got := does(t, m, "echo $(hostname) $(echo $SSH_CONNECTION | cut -d' ' -f3) $(grep -c printer /etc/hosts)")
-		if want := "till-28 10.0.3.28 1"; got != want {
-			t.Errorf("the name, the address and the appended lines are %q; want %q", got, want)
+		got := does(t, m, "set -- $SSH_CONNECTION; echo $(hostname) $3 $(grep -c printer /etc/hosts) $(cat /etc/timezone)")
+		if want := "till-28 10.0.3.28 1 " + zone; got != want {
+			t.Errorf("the name, the address, the appended lines and the time zone are %q; want %q", got, want)
 		}
-		does(t, m, "cmp /etc/localtime /usr/share/zoneinfo/"+zone)
 	}
 	again := func(drives ...string) {
 		t.Helper()
@@ -81,7 +80,7 @@ cairn: {server_url: 'https://10.0.3.2:1', token: none}
 	m.o.Drive = slices.Concat(machine, []string{"-drive", "if=none,id=cd,media=cdrom,file=" + cd, "-device", "ide-cd,drive=cd"})
 	power(t, m)
 	check("Europe/Berlin")
-	showsStatus(t, m, `cidata/user-data:3: packages: ignored`)
+	showsStatus(t, m, `cidata/user-data:3: packages`)
 
 	fat := localDS(t, userData("Asia/Tokyo"), network, "--hostname=till-28", "--filesystem=vfat")
 	again("-drive", "if=none,id=seed,format=raw,readonly=on,file="+fat, "-device", "virtio-blk-pci,drive=seed")
