@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 	"github.com/cairn-os/cairn/pkg/linux/uptime"
+	"github.com/cairn-os/cairn/pkg/linux/vt"
 	"github.com/cairn-os/cairn/pkg/linux/watchdog"
 	"golang.org/x/sys/unix"
 )
@@ -80,7 +81,7 @@ func machine() {
 	}
 	if err != nil {
 		action = power.Reboot
-		w := emergency.Waiter{Logf: logger.Printf, Console: console(), Signals: signals, Watchdog: dog}
+		w := emergency.Waiter{Logf: logger.Printf, Keyboards: keyboards(), Signals: signals, Watchdog: dog}
 		w.Wait(ctx, line, stage, err)
 		dog.Stop() // it stays armed, in case the restart hangs
 		guard.Within(30*time.Second, logger.Printf, "sync", func() error { unix.Sync(); return nil })
@@ -89,13 +90,18 @@ func machine() {
 	select {}
 }
 
-// console returns the input of a person at the machine, or nil.
-func console() io.Reader {
-	f, err := os.Open("/dev/console")
-	if err != nil {
-		return nil
+// keyboards returns the inputs of a person at the machine. /dev/console is only the last of them, mostly a serial port.
+func keyboards() (inputs []io.Reader) {
+	names := vt.Consoles("/sys")
+	if len(names) == 0 { // sysfs may be what has failed
+		names = []string{"console"}
 	}
-	return f
+	for _, name := range names {
+		if f, err := os.OpenFile("/dev/"+name, os.O_RDONLY|unix.O_NOCTTY|unix.O_NONBLOCK, 0); err == nil {
+			inputs = append(inputs, f)
+		}
+	}
+	return inputs
 }
 
 // container runs the system stage in name spaces that another program prepared.

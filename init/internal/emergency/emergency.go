@@ -122,8 +122,8 @@ func Screen(stage string, err error) string {
 // Waiter shows the screen and waits.
 type Waiter struct {
 	Logf guard.Logf
-	// Console is the input on which a person presses Enter; nil: none.
-	Console io.Reader
+	// Keyboards are the inputs on which a person may press Enter.
+	Keyboards []io.Reader
 	// Signals end the wait: Ctrl-Alt-Del or the power button.
 	Signals <-chan os.Signal
 	After   time.Duration // 0: RestartAfter, or TrialRestartAfter
@@ -166,21 +166,20 @@ func (w Waiter) Wait(ctx context.Context, line cmdline.Line, stage string, err e
 	case <-ctx.Done():
 	case <-expired:
 	case <-w.Signals:
-	case <-enter(w.Console):
+	case <-enter(w.Keyboards):
 	}
 	w.Logf("restarting")
 }
 
-// enter returns a channel that is closed when somebody presses Enter.
-func enter(console io.Reader) <-chan struct{} {
-	pressed := make(chan struct{})
-	if console == nil {
-		return pressed
+// enter returns a channel that gets a value when somebody presses Enter.
+func enter(keyboards []io.Reader) <-chan struct{} {
+	pressed := make(chan struct{}, len(keyboards))
+	for _, keyboard := range keyboards {
+		go func() {
+			if n, err := keyboard.Read(make([]byte, 1)); err == nil && n > 0 {
+				pressed <- struct{}{}
+			}
+		}()
 	}
-	go func() {
-		if n, err := console.Read(make([]byte, 1)); err == nil && n > 0 {
-			close(pressed)
-		}
-	}()
 	return pressed
 }

@@ -3,6 +3,7 @@ package emergency
 import (
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"strings"
 	"syscall"
@@ -81,7 +82,7 @@ func TestWait(t *testing.T) {
 		w          Waiter
 	}{
 		{"time", "", Waiter{After: time.Millisecond}},
-		{"enter", "cairn.emergency=wait", Waiter{Console: strings.NewReader("\n"), After: time.Millisecond}},
+		{"enter", "cairn.emergency=wait", Waiter{Keyboards: []io.Reader{strings.NewReader(""), strings.NewReader("\n")}, After: time.Millisecond}},
 		{"signal", "cairn.emergency=wait", Waiter{Signals: signals, After: time.Millisecond}},
 	}
 	for _, tt := range tests {

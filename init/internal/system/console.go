@@ -37,12 +37,6 @@ func setPassword(ctx context.Context, c commands, password string) error {
 	return provision.Password("/", password)
 }
 
-// terminals returns the terminals on which the kernel prints: tty1 for the screen, ttyS0 for a serial port.
-func terminals() []string {
-	active, _ := os.ReadFile("/sys/class/tty/console/active") // none without it
-	return strings.Fields(strings.ReplaceAll(string(active), "tty0", "tty1"))
-}
-
 // allowedTerminals leaves out the serial ports that the owner's setting does not name. The kernel may still print on them in this
 // boot, but nobody shall ask a printer for its password.
 func allowedTerminals(terminals []string, setting config.SerialConsole) []string {
@@ -95,16 +89,10 @@ func keepSerialConsole(m *machine) error {
 	case restart:
 		m.log.Print("the serial console has changed: the machine restarts to use it")
 		m.request(power.Reboot)
-	case want.Port() != "" && !hasPort(want.Port()):
+	case want.Port() != "" && !vt.HasPort("/sys", want.Port()):
 		return fmt.Errorf("cairn.serial_console: this machine has no port %s; `dmesg | grep tty` shows its ports", want.Port())
 	}
 	return nil
-}
-
-// hasPort reports whether a serial port exists. A PC's kernel lists four ports in any case, and gives the missing ones the type 0.
-func hasPort(name string) bool {
-	kind, err := os.ReadFile("/sys/class/tty/" + name + "/type")
-	return err == nil && string(kind) != "0\n"
 }
 
 // consoleServices returns the processes that talk to a person at the machine: the installer, or a login if there is a password.

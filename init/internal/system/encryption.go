@@ -23,6 +23,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/blockdev"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 	"github.com/cairn-os/cairn/pkg/linux/tpm"
+	"github.com/cairn-os/cairn/pkg/linux/vt"
 )
 
 // This file has the phases of a machine that is encrypted; firstencryption.go has how it becomes one. See
@@ -55,7 +56,7 @@ func (d *dataPartition) decrypt(ctx context.Context, key []byte, by string) erro
 
 func (m *machine) unlocker() unlock.Unlocker {
 	return unlock.Unlocker{
-		Log: m.log, Volume: m.data.volume(), Disk: m.data.disk, Terminals: terminals(),
+		Log: m.log, Volume: m.data.volume(), Disk: m.data.disk, Terminals: vt.Consoles("/sys"),
 		Sealed: m.opt.Line.Bool(encryption.SealedArgument), OnTrial: m.slot.current() != nil, OtherOnTrial: m.slot.otherOnTrial,
 	}
 }

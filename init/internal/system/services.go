@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/linux/meminfo"
+	"github.com/cairn-os/cairn/pkg/linux/vt"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 )
 
@@ -191,7 +192,7 @@ func (m *machine) startServices(ctx context.Context) error {
 		table = idle(table)
 	}
 	if !m.opt.Container {
-		table = append(table, consoleServices(allowedTerminals(terminals(), m.config.Cairn.SerialConsole), m.config.Cairn.Password != "", m.install)...)
+		table = append(table, consoleServices(allowedTerminals(vt.Consoles("/sys"), m.config.Cairn.SerialConsole), m.config.Cairn.Password != "", m.install)...)
 	}
 	if m.opt.Container {
 		m.log.Print("in a container the host decides which process it kills when memory runs out: OOM scores are not set")
