@@ -83,8 +83,8 @@ func machine() {
 		action = power.Reboot
 		w := emergency.Waiter{Logf: logger.Printf, Keyboards: keyboards(), Signals: signals, Watchdog: dog}
 		w.Wait(ctx, line, stage, err)
-		dog.Stop() // it stays armed, in case the restart hangs
 		guard.Within(30*time.Second, logger.Printf, "sync", func() error { unix.Sync(); return nil })
+		guard.Within(10*time.Second, logger.Printf, "watchdog", dog.BeforeRestart)
 	}
 	logger.Print(guard.Call(action.Do))
 	select {}

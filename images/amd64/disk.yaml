@@ -7,7 +7,8 @@ bios: true
 # Added to each slot's kernel command line, which GRUB takes as data: no quotes
 # and no backslashes. panic: a crashed kernel starts again, which counts as a
 # failed try of a slot on trial. The last console is the one init talks on;
-# cairn.serial_console replaces both.
+# cairn.serial_console replaces both. stop_on_reboot: the kernel would stop the
+# watchdog before the steps of a restart that can hang.
 #
 # reserve_mem and ramoops: memory for the last words of a kernel, which a warm
 # reboot leaves as they are. The next kernel must find the memory in the same
@@ -18,7 +19,7 @@ bios: true
 # QEMU. 12 crashes of 16 KiB and 64 KiB of console, with a checksum that repairs
 # the bits that a reset lets fall over.
 cmdline: >-
-  panic=10
+  panic=10 watchdog.stop_on_reboot=0
   reserve_mem=256K:256M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1 console=tty0 console=ttyS0,115200

@@ -7,7 +7,8 @@
 # handshake, because the radio's own fails with many access points
 # (raspberrypi/linux#4976).
 cmdline: >-
-  panic=10 cma=16M brcmfmac.feature_disable=0x282000
+  panic=10 watchdog.stop_on_reboot=0 cma=16M
+  brcmfmac.feature_disable=0x282000
   reserve_mem=256K:256M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1

@@ -2,7 +2,7 @@
 # ../arm64/disk.yaml explains the keys.
 
 cmdline: >-
-  panic=10 cma=16M
+  panic=10 watchdog.stop_on_reboot=0 cma=16M
   reserve_mem=256K:256M:oops ramoops.mem_name=oops ramoops.record_size=16384
   ramoops.console_size=65536 ramoops.ftrace_size=0 ramoops.pmsg_size=0
   ramoops.ecc=1

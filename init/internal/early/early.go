@@ -28,6 +28,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/mount"
 	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/linux/verity"
+	"github.com/cairn-os/cairn/pkg/linux/watchdog/recipe"
 	"golang.org/x/sys/unix"
 )
 
@@ -94,6 +95,11 @@ func Run(ctx context.Context, logger *log.Logger, line cmdline.Line, dog *feeder
 	s.drivers.stop()
 	if err := bootlog.Save("/", phases); err != nil {
 		logger.Print(err)
+	}
+	if at := dog.ArmedAt(); at != 0 {
+		if err := recipe.NoteArmed("/", at); err != nil {
+			logger.Print(err)
+		}
 	}
 	if err := dog.HandOn(); err != nil {
 		logger.Print(err)

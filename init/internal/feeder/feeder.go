@@ -3,7 +3,7 @@
 //	early stage           Arm, feeding ── HandOn ─┐ execve(2): the watchdog stays armed
 //	system stage          Arm takes it over ◀─────┘ feeding
 //	shutdown              EndAfter: a shutdown that hangs is not fed for ever
-//	reboot                Stop: no more feeding, still armed until the kernel restarts the machine
+//	reboot                BeforeRestart: no more feeding, still armed until the machine resets
 //	power off             Disarm
 package feeder
 
@@ -12,11 +12,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/cairn-os/cairn/init/internal/guard"
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/linux/uptime"
 	"github.com/cairn-os/cairn/pkg/linux/watchdog"
 )
 
@@ -34,13 +36,14 @@ type Feeder struct {
 	logf guard.Logf
 	path string
 
-	mu   sync.Mutex // guards what follows
-	dog  *watchdog.Watchdog
-	told status.Watchdog
-	well func() error
-	end  time.Time // of feeding; zero: never
-	stop context.CancelFunc
-	fed  <-chan struct{} // closed when feeding has ended
+	mu      sync.Mutex // guards what follows
+	dog     *watchdog.Watchdog
+	told    status.Watchdog
+	armedAt time.Duration
+	well    func() error
+	end     time.Time // of feeding; zero: never
+	stop    context.CancelFunc
+	fed     <-chan struct{} // closed when feeding has ended
 }
 
 // New returns a Feeder for the watchdog at path, which may be missing.
@@ -78,6 +81,7 @@ func (f *Feeder) Arm() (found bool, err error) {
 		f.logf("the watchdog has reset this machine: it hung before this boot")
 	}
 	f.dog, f.told = dog, status.Watchdog{Name: dog.Name(), TimeoutS: status.InSeconds(dog.Timeout()), CausedReset: reset}
+	f.armedAt = uptime.Now()
 	f.feed()
 	return true, nil
 }
@@ -187,6 +191,30 @@ func (f *Feeder) Disarm() error {
 	dog := f.dog
 	f.dog = nil
 	return dog.Disarm()
+}
+
+// endWithReset are the watchdogs that stop when the machine resets, by their drivers' names. Others, such as those of a Super I/O
+// chip or a BMC, may count on, and would then interrupt the next boot.
+var endWithReset = []string{"iTCO_wdt", "wdat_wdt", "SP5100 TCO timer", "i6300ESB timer", "Broadcom BCM2835 Watchdog timer"}
+
+// BeforeRestart stops feeding. It leaves the watchdog armed, in case the restart hangs, unless it may count on during the next boot.
+// The kernel must run with watchdog.stop_on_reboot=0, or it stops the watchdog itself.
+func (f *Feeder) BeforeRestart() error {
+	if s := f.Status(); s != nil && !slices.Contains(endWithReset, s.Name) {
+		return f.Disarm()
+	}
+	f.Stop()
+	return nil
+}
+
+// ArmedAt returns how long after the kernel's start this Feeder armed the watchdog, or 0.
+func (f *Feeder) ArmedAt() time.Duration {
+	if f == nil {
+		return 0
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.armedAt
 }
 
 // Status describes the watchdog for the node's status. It returns nil if none is armed.

@@ -57,6 +57,18 @@ func TestFeeding(t *testing.T) {
 				t.Error(err)
 			}
 		}, "1"},
+		"restart with a chipset's watchdog": {func(f *Feeder) {
+			f.told.Name = "iTCO_wdt"
+			if err := f.BeforeRestart(); err != nil {
+				t.Error(err)
+			}
+		}, ""},
+		"restart with a watchdog that may count on": {func(f *Feeder) {
+			f.told.Name = "IT87 WDT"
+			if err := f.BeforeRestart(); err != nil {
+				t.Error(err)
+			}
+		}, "V"},
 		"disarm": {func(f *Feeder) {
 			if err := f.Disarm(); err != nil {
 				t.Error(err)

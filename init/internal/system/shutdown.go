@@ -94,9 +94,8 @@ func (m *machine) shutdownPhases(action power.Action) []sequence.Phase {
 			return err
 		}},
 		{Name: "watchdog", Policy: sequence.Report, Timeout: 10 * time.Second, RunWhen: hardware, Run: func(context.Context) error {
-			if action == power.Reboot { // it stays armed, in case the restart hangs
-				m.opt.Watchdog.Stop()
-				return nil
+			if action == power.Reboot {
+				return m.opt.Watchdog.BeforeRestart()
 			}
 			return m.opt.Watchdog.Disarm()
 		}},

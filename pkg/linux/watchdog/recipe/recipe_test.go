@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 )
@@ -159,7 +160,20 @@ func TestFindRefuses(t *testing.T) {
 }
 
 func TestRaspberryPi(t *testing.T) {
-	r, err := Find(machine(t, "platform/soc/fe100000.watchdog/bcm2835-wdt", map[string]string{"DOG/identity": "Broadcom BCM2835 Watchdog timer\n"}))
+	root := machine(t, "platform/soc/fe100000.watchdog/bcm2835-wdt", map[string]string{"DOG/identity": "Broadcom BCM2835 Watchdog timer\n", "run/other": ""})
+	if r, err := Find(root); err == nil || r != nil {
+		t.Errorf("recipe %q, %v, though it is not known how long a boot takes", r, err)
+	}
+	findAfter := func(boot time.Duration) (Recipe, error) {
+		if err := NoteArmed(root, boot); err != nil {
+			t.Fatal(err)
+		}
+		return Find(root)
+	}
+	if r, err := findAfter(9 * time.Second); r != nil || err == nil || !strings.Contains(err.Error(), "after 9s") {
+		t.Errorf("recipe %q, %v after a slow boot; want none, and the reason", r, err)
+	}
+	r, err := findAfter(3500 * time.Millisecond)
 	if want := "write_dword/0xfe100024/0x5a0fffff write_dword/0xfe10001c/0x5a000020/0xff000030"; err != nil || r.String() != want {
 		t.Errorf("recipe %q, %v; want %q", r, err, want)
 	}
