@@ -164,6 +164,9 @@ func (m *Machine) Run(ctx context.Context) error {
 		wg.Go(func() { m.clock.Run(ctx) })
 		wg.Go(func() { clockfile.Keep(ctx, m.opt.TimeStamp, clockfile.Interval, m.synced, m.opt.Log) })
 	}
+	if !m.boot.shared { // else the disk is another machine's
+		wg.Go(func() { keepTrimmed(ctx, m.opt.Log) })
+	}
 	api := &machineapi.Server{Init: m.init, Status: m.Status, LogDir: m.opt.LogDir, Channel: m.newest, Log: m.opt.Log}
 	wg.Go(func() {
 		sshkeys.Fetcher{Root: "/", Entries: m.opt.SSHKeys, Say: func(line string) { m.say(ctx, line) }}.Run(ctx)

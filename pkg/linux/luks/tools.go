@@ -112,8 +112,8 @@ func (run Tools) Open(ctx context.Context, name, path string, key []byte) (devic
 	if err != nil {
 		return "", err
 	}
-	// The write queue would sort requests for rotating disks, and delay each flush.
-	table := fmt.Appendf(nil, "0 %d crypt %s %x 0 %s %d 2 sector_size:%d no_write_workqueue\n",
+	// The write queue would sort requests for rotating disks, and delay each flush. Discards spare flash, and show which blocks are free.
+	table := fmt.Appendf(nil, "0 %d crypt %s %x 0 %s %d 3 sector_size:%d no_write_workqueue allow_discards\n",
 		(size-HeaderSize)/sectorSize*sectorSize/512, cipher, key, path, HeaderSize/512, sectorSize)
 	err = withFiles(map[string][]byte{"table": table}, func(dir string) error {
 		return run(ctx, dmsetup, "--noudevsync", "create", name, dir+"/table")

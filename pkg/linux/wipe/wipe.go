@@ -6,10 +6,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"os"
 	"path/filepath"
 	"unsafe"
@@ -129,33 +127,6 @@ func Done(path string) (bool, error) {
 	defer f.Close() // read only
 	head, err := io.ReadAll(io.LimitReader(f, chunk))
 	return err == nil && bytes.Count(head, []byte{0}) == len(head), err
-}
-
-// Trim discards the free blocks of the ext4 file system that is mounted at dir, as fstrim(8) does. It does nothing if the disk cannot
-// discard, or if dir is only a folder of a file system.
-func Trim(dir string) error {
-	const fitrim, rootInode = 0xc0185879, 2
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close() // read only
-	var folder unix.Stat_t
-	var system unix.Statfs_t
-	if err := errors.Join(unix.Fstat(int(f.Fd()), &folder), unix.Fstatfs(int(f.Fd()), &system)); err != nil {
-		return err
-	}
-	if system.Type != unix.EXT4_SUPER_MAGIC || folder.Ino != rootInode {
-		return nil
-	}
-	if err := unix.Syncfs(int(f.Fd())); err != nil { // blocks are free only after the journal's commit
-		return err
-	}
-	all := struct{ start, length, minimum uint64 }{length: math.MaxUint64}
-	if err := ioctl(f, fitrim, unsafe.Pointer(&all)); err != nil && !errors.Is(err, unix.EOPNOTSUPP) {
-		return fmt.Errorf("discard the free blocks of %s: %w", dir, err)
-	}
-	return nil
 }
 
 func ioctl(f *os.File, request uintptr, argument unsafe.Pointer) error {
