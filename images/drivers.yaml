@@ -412,8 +412,7 @@ initramfs:
     - drivers/usb/misc/usb3503
     - drivers/usb/mtu3
     - drivers/usb/musb
-    - drivers/usb/storage/uas
-    - drivers/usb/storage/usb-storage
+    - drivers/usb/storage # usb-storage leaves some card readers to the others
     - drivers/virtio/virtio_mmio
     # What the controllers of a board wait for.
     - drivers/clk

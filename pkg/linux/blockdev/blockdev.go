@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -58,6 +59,9 @@ func Scan(sysRoot string) ([]Device, error) {
 	}
 	var all []Device
 	for _, e := range entries {
+		if hidden, _ := readInt(filepath.Join(class, e.Name(), "hidden")); hidden == 1 {
+			continue // one path to an NVMe disk, such as nvme0c0n1; it has no file in /dev
+		}
 		d, err := readDevice(filepath.Join(class, e.Name()))
 		if errors.Is(err, os.ErrNotExist) {
 			continue // unplugged meanwhile
@@ -87,7 +91,7 @@ func readDevice(dir string) (Device, error) {
 		return Device{}, err
 	}
 	// Names with a slash ("cciss/c0d0") have a "!" in sysfs.
-	d := Device{Name: strings.ReplaceAll(filepath.Base(real), "!", "/"), Virtual: strings.Contains(real, "/devices/virtual/")}
+	d := Device{Name: strings.ReplaceAll(filepath.Base(real), "!", "/"), Virtual: isVirtual(real)}
 	d.Disk = d.Name
 	if sectors, err := readInt(filepath.Join(real, "size")); err == nil {
 		d.Size = sectors * sectorSize
@@ -105,6 +109,29 @@ func readDevice(dir string) (Device, error) {
 	}
 	return d, nil
 }
+
+// nvmeSubsystem matches the folder of an NVMe drive that may have several controllers. Its disks lie below it, among the virtual devices.
+var nvmeSubsystem = regexp.MustCompile(`^.*/devices/virtual/nvme-subsystem/[^/]+`)
+
+// Controller returns the folder of the first controller if path lies in an NVMe subsystem of sysfs, and else path.
+func Controller(path string) string {
+	subsystem := nvmeSubsystem.FindString(path)
+	if subsystem == "" {
+		return path
+	}
+	entries, _ := os.ReadDir(subsystem) // none if it was unplugged meanwhile
+	for _, e := range entries {
+		if e.Type() != os.ModeSymlink || !strings.HasPrefix(e.Name(), "nvme") {
+			continue
+		}
+		if controller, err := filepath.EvalSymlinks(filepath.Join(subsystem, e.Name())); err == nil {
+			return controller
+		}
+	}
+	return path
+}
+
+func isVirtual(path string) bool { return strings.Contains(Controller(path), "/devices/virtual/") }
 
 func readEnv(path string) (map[string]string, error) {
 	f, err := os.Open(path)

@@ -70,6 +70,32 @@ func TestScan(t *testing.T) {
 	}
 }
 
+// The first drive is built in. The second one is a volume on another machine.
+func TestScanNVMeSubsystems(t *testing.T) {
+	const subsystem = "virtual/nvme-subsystem/nvme-subsys"
+	root := sysfs(t, map[string]string{
+		"pci0/nvme/nvme0/nvme0c0n1":                "uevent:DEVTYPE=disk;size:8;hidden:1",
+		subsystem + "0/nvme0n1":                    "uevent:DEVTYPE=disk;size:8;hidden:0",
+		subsystem + "0/nvme0n1/nvme0n1p1":          "uevent:DEVTYPE=partition,PARTN=1;size:2",
+		"virtual/nvme-fabrics/ctl/nvme1/nvme1c1n1": "uevent:DEVTYPE=disk;size:8;hidden:1",
+		subsystem + "1/nvme1n1":                    "uevent:DEVTYPE=disk;size:8;hidden:0",
+	})
+	for link, to := range map[string]string{"0/nvme0": "../../../pci0/nvme/nvme0", "1/nvme1": "../../nvme-fabrics/ctl/nvme1"} {
+		if err := os.Symlink(to, filepath.Join(root, "devices", subsystem+link)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	got, err := Scan(root)
+	want := []Device{
+		{Name: "nvme0n1", Disk: "nvme0n1", Size: 4096},
+		{Name: "nvme0n1p1", Disk: "nvme0n1", Number: 1, Size: 1024},
+		{Name: "nvme1n1", Disk: "nvme1n1", Size: 4096, Virtual: true},
+	}
+	if diff := cmp.Diff(want, got); diff != "" || err != nil {
+		t.Errorf("Scan: %v (-want +got):\n%s", err, diff)
+	}
+}
+
 // The kernel is in the middle of vda. While ListSettled waits for that, the kernel begins with vdb, which is a copy.
 func TestListSettledReturnsAllPartitions(t *testing.T) {
 	want := []Device{

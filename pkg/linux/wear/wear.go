@@ -64,7 +64,7 @@ func Disks(root string) ([]Disk, error) {
 		case strings.HasPrefix(d.Name, "mmcblk"):
 			disk.Wear, wearErr = readEMMC(hardware)
 		case strings.HasPrefix(d.Name, "nvme"):
-			disk.Wear, wearErr = readNVMe(filepath.Join(root, "dev", filepath.Base(hardware)))
+			disk.Wear, wearErr = readNVMe(filepath.Join(root, "dev", filepath.Base(blockdev.Controller(hardware))))
 		}
 		if err := errors.Join(writtenErr, wearErr); err != nil {
 			problems = append(problems, fmt.Errorf("disk %s: %w", d.Name, err))
