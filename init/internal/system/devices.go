@@ -12,6 +12,7 @@ import (
 
 	"github.com/cairn-os/cairn/init/internal/guard"
 	"github.com/cairn-os/cairn/pkg/boot/drivers"
+	"github.com/cairn-os/cairn/pkg/linux/devlink"
 	"github.com/cairn-os/cairn/pkg/linux/module"
 	"github.com/cairn-os/cairn/pkg/linux/power"
 	"github.com/cairn-os/cairn/pkg/linux/serialport"
@@ -23,6 +24,7 @@ type devices struct {
 	log      *log.Logger
 	powerOff func()
 	modules  *module.Loader // nil until start has found the modules
+	disks    *devlink.Disks // nil until start
 
 	portsChanged func() // is told of each event of a virtio port
 }
@@ -30,6 +32,7 @@ type devices struct {
 // start loads the drivers of all devices. From then on it loads those of new devices, and reports dm-verity's errors.
 func (d *devices) start(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // the phase ends, and devices come and go until shutdown
+	d.disks = &devlink.Disks{Sys: "/sys", Dir: "/dev/disk"}
 	loader, err := module.Open("/")
 	if err != nil {
 		return err
@@ -50,6 +53,7 @@ func (d *devices) start(ctx context.Context) error {
 	}
 	// Only now, so that a USB network adapter does not take the name of a built-in card.
 	guard.Go(d.log.Printf, "hotplug", func() error { hotplug.Run(ctx, report); return nil })
+	d.nameDisks() // those that the initramfs has found
 	<-listed
 	return errors.Join(listenErr, listErr, loader.MakeNodes("/dev"))
 }
@@ -75,18 +79,21 @@ func (d *devices) listen(ctx context.Context, hotplug *module.Hotplug) error {
 			d.log.Printf("hotplug: %v", err)
 			if errors.Is(err, uevent.ErrOverrun) {
 				hotplug.Lost()
+				d.nameDisks()
 			}
 		})
 	})
 	return nil
 }
 
-// handle acts on the event of a button or a serial port.
+// handle acts on the event of a button, a disk or a serial port.
 func (d *devices) handle(ctx context.Context, e uevent.Event) {
 	name := e.Env["DEVNAME"]
 	switch {
 	case e.Action == "add" && strings.HasPrefix(name, "input/event"):
 		d.watchButton(ctx, "/dev/"+name)
+	case e.Subsystem() == "block" && !strings.HasPrefix(e.DevPath, "/devices/virtual/block/"):
+		d.nameDisks()
 	case e.Subsystem() == "virtio-ports":
 		d.portsChanged()
 	case e.Subsystem() == "tty" && strings.HasPrefix(name, "tty"):
@@ -96,14 +103,21 @@ func (d *devices) handle(ctx context.Context, e uevent.Event) {
 	}
 }
 
+// nameDisks keeps the stable names of disks.
+func (d *devices) nameDisks() {
+	if err := d.disks.Update(); err != nil {
+		d.log.Printf("hotplug: %v", err)
+	}
+}
+
 // nameSerialPort keeps the stable names of USB serial devices.
 func nameSerialPort(e uevent.Event, name string) error {
 	switch e.Action {
 	case "add":
 		names, err := serialport.Names("/sys", e.DevPath)
-		return errors.Join(err, serialport.Link(serialport.Dir, name, names))
+		return errors.Join(err, devlink.Link(serialport.Dir, name, names))
 	case "remove":
-		return serialport.Unlink(serialport.Dir, name)
+		return devlink.Unlink(serialport.Dir, name)
 	}
 	return nil
 }

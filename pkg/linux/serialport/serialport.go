@@ -5,12 +5,13 @@ package serialport
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	"github.com/cairn-os/cairn/pkg/linux/devlink"
 )
 
 // Dir is where the links are.
@@ -19,8 +20,6 @@ const Dir = "/dev/serial"
 var (
 	usbInterface = regexp.MustCompile(`^[0-9]+-([0-9.]+):([0-9]+\.([0-9]+))$`) // bus-ports:configuration.interface
 	pciFunction  = regexp.MustCompile(`^[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]$`)
-	spaces       = regexp.MustCompile(`\s+`)
-	unusual      = regexp.MustCompile(`[^0-9A-Za-z#+\-.:=@_]`)
 )
 
 // Names returns the links below Dir for a terminal device, "by-id/..." by its maker and serial number, and "by-path/..." by the
@@ -72,7 +71,7 @@ func identity(sysRoot, device string) (string, error) {
 				return "", err
 			}
 			if text != "" {
-				parts = append(parts, unusual.ReplaceAllString(spaces.ReplaceAllString(text, "_"), "_"))
+				parts = append(parts, devlink.Escape(text))
 				break
 			}
 		}
@@ -87,37 +86,4 @@ func read(sysRoot, dir, name string) (string, error) {
 		return "", nil
 	}
 	return strings.TrimSpace(string(data)), err
-}
-
-// Link makes the links names below dir point to the device /dev/<name>. A link of the same name to another device is replaced.
-func Link(dir, name string, names []string) error {
-	for _, n := range names {
-		path := filepath.Join(dir, n)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-		if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		if err := os.Symlink("../../"+name, path); err != nil {
-			return fmt.Errorf("name a serial device: %w", err)
-		}
-	}
-	return nil
-}
-
-// Unlink removes all links below dir to the device /dev/<name>.
-func Unlink(dir, name string) error {
-	links, err := filepath.Glob(filepath.Join(dir, "*", "*"))
-	if err != nil {
-		return err
-	}
-	for _, path := range links {
-		if target, err := os.Readlink(path); err == nil && target == "../../"+name {
-			if err := os.Remove(path); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
