@@ -135,7 +135,7 @@ func (v vxlanEnd) setUp(ctx context.Context, l *leases, ext external, mtu int) e
 		if !l.share[f].IsValid() {
 			continue
 		}
-		if err := setMTU(name, mtu); err != nil {
+		if err := errors.Join(setMTU(name, mtu), avoidOffload(name, faultyOffload)); err != nil {
 			return err
 		}
 	}
