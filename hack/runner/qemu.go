@@ -50,11 +50,12 @@ type VMOptions struct {
 	NoKASLR bool
 	// Wire, unless it is nil, joins the machine with others by a second network
 	// card that has Address, such as 10.89.0.11/24.
-	Wire    *vm.Wire
-	Address netip.Prefix
-	Netboot bool    // see vm.Config
-	Pace    vm.Pace // of its clocks
-	Printer string  // see vm.Config
+	Wire     *vm.Wire
+	Address  netip.Prefix
+	Netboot  bool    // see vm.Config
+	Pace     vm.Pace // of its clocks
+	Printer  string  // see vm.Config
+	NoSerial bool    // see vm.Config
 	// Drive are QEMU's options for the disk in the place of the usual ones; see sweep.Arguments.
 	Drive []string
 }
@@ -208,7 +209,7 @@ func (m *VM) Start(ctx context.Context) error {
 		Disk: attached, Target: m.target, Firmware: m.o.Firmware, MemoryMiB: m.o.MemoryMiB, CPUs: m.o.CPUs,
 		Console: m.console, Input: m.o.Input, Watchdog: m.o.Watchdog,
 		Forward: map[int]int{m.o.APIPort: 6443, m.o.SSHPort: 22, m.o.PagePort: HelloPort}, Wire: m.o.Wire, MAC: m.o.mac(),
-		Netboot: m.o.Netboot, Pace: m.o.Pace, Args: m.o.Drive, Printer: m.o.Printer,
+		Netboot: m.o.Netboot, Pace: m.o.Pace, Args: m.o.Drive, Printer: m.o.Printer, NoSerial: m.o.NoSerial,
 		State: m.o.Dir, TPM: m.o.TPM, NoRNG: m.o.NoRNG, FirmwareCode: m.code,
 	})
 	if err != nil {

@@ -44,6 +44,8 @@ type Config struct {
 	Input io.Reader
 	// Printer, unless it is empty, is a file that gets what a PC's first serial port says. Console and Input have the second then.
 	Printer string
+	// NoSerial leaves out the serial port, which most small PCs lack. The console stays silent.
+	NoSerial bool
 	// Snapshot keeps the guest's writes out of Disk.
 	Snapshot bool
 	// ReadOnly makes the disk refuse writes.
@@ -256,8 +258,10 @@ func (c Config) arguments(h hardware, dir string, kvm bool) []string {
 		h.args = append(h.args, "-serial", "file:"+c.Printer)
 	}
 	args := append(h.args, "-nodefaults", "-no-user-config", "-display", "none", "-accel", accel,
-		"-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console",
 		"-qmp", "unix:"+filepath.Join(dir, "qmp")+",server=on,wait=off")
+	if !c.NoSerial {
+		args = append(args, "-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console")
+	}
 	if c.Disk != "" {
 		// writethrough: what the guest was told is written is in the
 		// image, so killing QEMU is a fair power cut.
