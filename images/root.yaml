@@ -144,7 +144,8 @@ remove:
 
 # Single files of further packages.
 files:
-  util-linux: [usr/bin/findmnt, usr/bin/lsblk, usr/sbin/blkid] # Longhorn calls the node's
+  # Longhorn calls the node's. The kubelet checks a volume with fsck before it mounts it.
+  util-linux: [usr/bin/findmnt, usr/bin/lsblk, usr/sbin/blkid, usr/sbin/fsck]
 
 # Programs of busybox that get no name of their own: package tools, those that
 # change what is read-only here, and those that would shadow init's part.
