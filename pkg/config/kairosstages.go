@@ -2,6 +2,7 @@ package config
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v3"
@@ -129,7 +130,7 @@ func (k *kairos) files(list kairosEntry) {
 func (k *kairos) directories(list kairosEntry, to string) {
 	for dir := range k.items(list) {
 		for key, e := range k.pairs(dir.Node, dir.path) {
-			if key != "path" && key != "permissions" && key != "owner" && key != "group" {
+			if !slices.Contains([]string{"path", "permissions", "owner", "group"}, key) {
 				k.leaveOut(e, "")
 			}
 		}

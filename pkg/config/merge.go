@@ -148,7 +148,7 @@ func (m *merger) read(s Source) (err error) {
 	}
 	r.respell(root)
 	tree := r.object(root, reflect.TypeFor[Config](), "")
-	if foreign && ofKairos != nil && !m.kairos[s.Name] && len(r.problems) > 0 { // in the place of a problem for each key
+	if untranslated := foreign && ofKairos != nil && !m.kairos[s.Name]; untranslated && len(r.problems) > 0 { // in the place of a problem for each key
 		r.problems = Problems{{File: s.Name, Line: ofKairos.Line, Message: "this is a config file of Kairos; " + migrateKairos}}
 	}
 	if s.Name == CommandLineName {
