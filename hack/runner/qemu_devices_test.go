@@ -39,7 +39,7 @@ func TestVMMiniPC(t *testing.T) {
 		drive(m.Disk(), "scsi-hd,bootindex=1,wwn=0x5000c500a0000001"), drive(emptyDisk(t), "nvme-ns"))
 	power(t, m)
 
-	shows(t, m, "fold -w 80 /dev/vcs1", `/dev/nvme0n1 +5.0 GB +QEMU NVMe Ctrl.*\n.*\nType "nvme0n1" to continue:$`) // and nothing after it
+	shows(t, m, "tr -s ' ' </dev/vcs1", `/dev/nvme0n1 5.0 GB QEMU NVMe Ctrl WILL BE ERASED: it is blank Type "nvme0n1" to continue:$`) // and no more
 	status := showsStatus(t, m, `install-tty1`)
 	lacks(t, status, `ttyS0|nvme-subsys`)
 	lacks(t, does(t, m, "dmesg"), `install-ttyS0|hotplug: |phase .* failed`)
