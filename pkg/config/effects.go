@@ -25,8 +25,9 @@ var unread = [][2]string{
 	{"/var/lib/rancher/k3s/server/token", "use cairn.token"}, {"/etc/rancher/node/", "a machine proves itself by its own key"},
 }
 
-// absentProgram finds programs of k3OS that Cairn lacks, where a command begins.
-var absentProgram = compiled(`(?m)(?:^|[;&|(]|\bsudo\b)\s*(?:/[a-z/]*bin/)?(rc-service|rc-update|service|systemctl|apk|k3s|k3os|bash|curl|iptables)(?:\s|$)`)
+// absentProgram finds programs of k3OS and of common distributions that Cairn lacks, where a command begins.
+var absentProgram = compiled(`(?m)(?:^|[;&|(]|\bsudo\b)\s*(?:/[a-z/]*bin/)?(rc-service|rc-update|service|systemctl|apk|k3s|k3os|bash|curl|iptables|` +
+	`apt|apt-get|dpkg|dnf|yum|zypper|snap|ufw|firewall-cmd|netplan|docker|python3|pip3?)(?:\s|$)`)
 
 // checkEffects reports values that are right by themselves, and would not do what their owner expects.
 func (m *merger) checkEffects(c *Config) {
@@ -36,6 +37,8 @@ func (m *merger) checkEffects(c *Config) {
 	programs := func(n *yaml.Node, at place) {
 		if found := absentProgram().FindStringSubmatch(n.Value); found != nil {
 			m.warn(at, "Cairn has no program "+found[1]+"; a command that fails ends its list")
+		} else if strings.Contains(n.Value, "sudo ") {
+			m.warn(at, "scripts run as root and have no sudo; remove that word")
 		}
 	}
 	each("write_files", func(n *yaml.Node, at place) {
@@ -53,9 +56,6 @@ func (m *merger) checkEffects(c *Config) {
 			m.warn(at, "only servers apply manifests")
 		case content != nil && strings.HasPrefix(content.Value, "#!"):
 			programs(content, at)
-			if strings.Contains(content.Value, "sudo ") {
-				m.warn(at, "scripts run as root and have no sudo; remove that word")
-			}
 		}
 	})
 	for _, key := range commandKeys {

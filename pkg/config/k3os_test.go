@@ -89,6 +89,8 @@ var translations = []struct{ name, text, want, warning string }{
 	{"read-only path", "k3os: {}\nwrite_files: [{path: /k3os/system/a}]", "{}", "cannot be written"},
 	{"unread path", "write_files: [{path: /etc/local.d/a.start}]", "write_files: [{path: /etc/local.d/a.start}]", "nothing in Cairn reads"},
 	{"absent program", "run_cmd: ['true && sudo rc-update add a']", "run_cmd: ['true && sudo rc-update add a']", "no program rc-update"},
+	{"package manager", "run_cmd: ['apt-get update']", "run_cmd: ['apt-get update']", "no program apt-get"},
+	{"sudo", "run_cmd: ['sudo mkdir /var/a']", "run_cmd: ['sudo mkdir /var/a']", "have no sudo"},
 	{"fqdn", "fqdn: a.example.com", "hostname: a.example.com", ""},
 	{"hostname", "hostname: Till_07\nk3os: {}", "hostname: till-07", "so it is till-07"},
 	{"account with a space", "ssh_authorized_keys:\n- github: ana", "ssh_authorized_keys: ['github:ana']", ""},

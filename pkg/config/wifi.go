@@ -56,7 +56,7 @@ func checkEnterpriseObject(r *reader, n *yaml.Node, path string) {
 	case e.Method == "" || e.Identity == "":
 		r.problem(n, path, "needs method and identity")
 	case e.CAFile == "" && e.ServerName == "":
-		r.problem(n, path, "needs ca_file or server_name; without them any access point could pose as this network")
+		r.problem(n, path, "needs ca_file (in a network-config: ca-certificate) or server_name; without them any access point could pose as this network")
 	case e.Inner != "" && e.Method != "ttls":
 		r.problem(n, path, "inner has no effect without the method ttls")
 	case e.Method == "tls" && !onlyCertificate:

@@ -9,6 +9,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
+// macKeys ends a message that asks for a card's MAC address.
+const macKeys = ", as match.macaddress, or in version 1 as mac_address"
+
 // network is what both versions of network-config say.
 type network struct {
 	*translator
@@ -142,9 +145,9 @@ func (n *network) nameCard(l *link) {
 		l.name = others
 	case onlyCard:
 		l.name = "eth0"
-		n.warn(wanted, "Cairn keeps the kernel's names, so this is taken as eth0; on a machine with several cards, give the MAC address")
+		n.warn(wanted, "Cairn keeps the kernel's names, so this is taken as eth0; on a machine with several cards, give the MAC address"+macKeys)
 	default:
-		n.refuse(wanted, "Cairn keeps the kernel's names, such as eth0, and cannot tell which card this is; give its MAC address")
+		n.refuse(wanted, "Cairn keeps the kernel's names, such as eth0, and cannot tell which card this is; give its MAC address"+macKeys)
 	}
 }
 
