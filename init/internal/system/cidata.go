@@ -50,6 +50,9 @@ func (m *machine) readCIData(ctx context.Context) error {
 		return !claim.Admits(v.drive)
 	})
 	if len(found) == 0 {
+		if !claim.Seeded && !claim.Copied {
+			m.log.Print("cidata: no drive gives this machine a configuration; see `cairnctl help vm`")
+		}
 		return nil
 	}
 	if len(found) > 1 {

@@ -189,7 +189,7 @@ func (m *machine) banner() {
 	if m.generation.Idle == status.IdleWrong {
 		m.log.Print("THE CONFIGURATION IS WRONG, so this machine joins no cluster:")
 		indent(m.log.Printf, m.generation.Problem)
-		m.log.Print("Fix it on the card or disk, and start the machine again.")
+		m.log.Print("Fix it on the card or disk, or in the hypervisor that gave it, and start the machine again.")
 		if len(m.config.SSHAuthorizedKeys) > 0 || m.config.Cairn.Password != "" {
 			m.log.Print("Or log in, and see `cairnctl help config`.")
 		}
