@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/cairn-os/cairn/hack/lane"
 	"github.com/cairn-os/cairn/hack/vm"
@@ -19,7 +20,7 @@ var onlyPXEv4 = []string{"-fw_cfg", "name=opt/org.tianocore/IPv6PXESupport,strin
 // TestVMBootEntry encrypts a PC whose firmware puts the network first at each start, so that iPXE starts the disk. Later the PC
 // must start by its TPM without the network.
 func TestVMBootEntry(t *testing.T) {
-	lane.Long(t, 6, lane.VM)
+	lane.Long(t, 12, lane.VM)
 	files := t.TempDir()
 	ipxe, err := os.ReadFile(filepath.Join(debianFiles(t, "ipxe"), netboot.LoaderDir, "snponly.efi"))
 	must(t, err)
@@ -33,12 +34,18 @@ func TestVMBootEntry(t *testing.T) {
 	sees := func(patterns ...string) {
 		t.Helper()
 		for _, pattern := range patterns {
-			t.Log(m.sees(t, pattern).Text)
+			line := m.sees(t, pattern)
+			t.Logf("%.0f s: %s", time.Since(m.PowerOn()).Seconds(), line.Text)
 		}
 	}
 	m.start(t)
 	sees(byIPXE, `a boot entry for /dev/vda is added`, restarts, byEntry, `the data partition is encrypted`)
 	sees(byIPXE, `the TPM refuses`, restarts, byEntry, byTPM, booted)
+
+	t.Log("nobody answers on the network")
+	m.o.Wire = vm.NewWire(nil)
+	m.start(t, onlyPXEv4)
+	sees(restarts, byEntry, byTPM, booted)
 
 	t.Log("without the network")
 	m.o.Netboot = false
