@@ -19,7 +19,7 @@ const module = "github.com/cairn-os/cairn/"
 // pkg/README.md says what lives in each.
 var rooms = []string{
 	"pkg/linux", "pkg/layout", "pkg/usertext", "pkg/problem", "pkg/store", "pkg/cluster", "pkg/config", "pkg/boot", "pkg/upgrade", "pkg/backup",
-	"pkg/machine", "pkg/kube", "init", "pkg/cmd", "pkg/build", "hack", "pkg/structure",
+	"pkg/machine", "pkg/fleet", "pkg/kube", "init", "pkg/cmd", "pkg/build", "hack", "pkg/structure",
 }
 
 // kubernetes lists module prefixes that only the folders in knowsKubernetes may import. A process that links one of

@@ -25,19 +25,24 @@ type Key struct{ aead cipher.AEAD }
 
 // Load derives the key from the EncryptionConfiguration at path. It returns an error if that file is missing or empty.
 func Load(path string) (Key, error) {
-	data, err := os.ReadFile(path)
+	key, err := Derive(path, "cairn server key v1", chacha20poly1305.KeySize)
 	if err != nil {
-		return Key{}, fmt.Errorf("the servers' key: %w", err)
-	}
-	if len(data) == 0 {
-		return Key{}, fmt.Errorf("the servers' key: %s is empty", path)
-	}
-	key, err := hkdf.Key(sha256.New, data, nil, "cairn server key v1", chacha20poly1305.KeySize)
-	if err != nil {
-		return Key{}, fmt.Errorf("the servers' key: %w", err)
+		return Key{}, err
 	}
 	aead, err := chacha20poly1305.NewX(key)
 	return Key{aead}, err
+}
+
+// Derive returns size secret bytes for a purpose, which are the same on all servers of a cluster. It fails as Load does.
+func Derive(path, purpose string, size int) ([]byte, error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, fmt.Errorf("the servers' key: %w", err)
+	}
+	if len(data) == 0 {
+		return nil, fmt.Errorf("the servers' key: %s is empty", path)
+	}
+	return hkdf.Key(sha256.New, data, nil, purpose, size)
 }
 
 // Encrypt returns a nonce and the ciphertext. purpose names the place of the value, so that nobody can move it to another one.
