@@ -325,8 +325,8 @@ func TestTypesAreValues(t *testing.T) {
 		case reflect.Slice, reflect.Map:
 			walk(typ.Elem(), at+"[]")
 		case reflect.Struct:
-			if typ.NumField() > 30 {
-				t.Errorf("%s has %d fields; at most 30", at, typ.NumField())
+			if typ.NumField() > 32 {
+				t.Errorf("%s has %d fields; at most 32", at, typ.NumField())
 			}
 			for _, f := range fields(typ) {
 				for _, name := range []string{f.check, f.keys} {
