@@ -73,6 +73,18 @@ var formats = []format{
 		{"remote", "pkg/cluster/remote", "Group NodesPath Subresource ArgParameter *Header Level NodeList"},
 		{"frames", "pkg/cluster/remote", "Kind"},
 	}},
+	{name: "fleet", version: "pkg/fleet.LinkPath", note: "A hub and its sites differ in version for years.", parts: []part{
+		{"link", "pkg/fleet", "LinkPath HelloHeader StandingPath ReportsPath Party"},
+		{"hello", "pkg/fleet", "Hello"},
+		{"standing", "pkg/fleet", "Standing"},
+		{"report", "pkg/fleet", "Report"},
+		{"site", "pkg/fleet", "Group Resource Site"},
+		{"api", "pkg/fleet", "HubGroup SummariesPath ApplicantsPath ApprovalsPath TokensPath"},
+		{"summaries", "pkg/fleet", "SummaryList"},
+		{"applicants", "pkg/fleet", "ApplicantList"},
+		{"approval", "pkg/fleet", "Approval"},
+		{"tokens", "pkg/fleet", "TokenList"},
+	}},
 	{name: "offline", version: "pkg/kube/offline.recordVersion", parts: []part{{"record", "pkg/kube/offline", "FileName record optOut"}}},
 	{name: "images", version: "pkg/kube/imagecache.Path", parts: []part{
 		{"offer", "pkg/kube/imagecache", "Path *Parameter offer"},

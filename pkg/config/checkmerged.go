@@ -43,6 +43,9 @@ func (m *merger) checkMerged(c *Config) {
 	if translated && intact("cairn.backup", "ssh_authorized_keys", "cairn.role") {
 		m.checkBackup(c)
 	}
+	if translated && intact("cairn.hub", "cairn.fleet", "cairn.role", "cairn.server_url") {
+		m.checkFleet(c)
+	}
 	if m.owners {
 		m.checkEffects(c)
 	}

@@ -113,6 +113,11 @@ var checks = map[string]func(string) string{
 	"region":           matches(`^[A-Za-z0-9_-]{1,63}$`, "must be the name of a region such as eu-central-1"),
 	"bucketLookup":     matches(`^(auto|dns|path)$`, "must be auto, dns or path"),
 
+	"hubPort":   hubPort,
+	"hubURL":    hubURL,
+	"hubToken":  hubToken,
+	"allowance": matches(`^(view|operate|admin)$`, "must be view, operate or admin"),
+
 	"deadline":     within("1m", "2h", "10m"),
 	"settle":       within("0s", "1h", "30s"),
 	"namespace":    namespace,

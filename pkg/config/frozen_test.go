@@ -17,6 +17,7 @@ func TestFrozenFiles(t *testing.T) {
 		"config/8.0/netboot.yaml": func(c *Config) bool { return len(c.Cairn.Install.Cluster) == 1 },
 		"config/9.0/offline.yaml": func(c *Config) bool { return c.Cairn.Cluster.OfflineStart == OfflineWithSecrets },
 		"config/9.0/backup.yaml":  func(c *Config) bool { return c.Cairn.Backup.RateLimit() == 250_000 },
+		"config/10.0/fleet.yaml":  func(c *Config) bool { return c.Cairn.Hub.Port == 8443 && c.Cairn.Fleet.Allowed() == AllowView },
 	} {
 		c, err := Parse(sample, frozen.Read(t, sample))
 		if err != nil || !holds(c) {

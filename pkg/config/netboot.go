@@ -100,7 +100,7 @@ func (c *Config) PassedOn(role string) *Config {
 	next := &Config{SSHAuthorizedKeys: c.SSHAuthorizedKeys, Cairn: Cairn{
 		Sysctls: own.Sysctls, DNSNameservers: own.DNSNameservers, NTPServers: own.NTPServers, TimeZone: own.TimeZone,
 		Environment: own.Environment, Upgrade: own.Upgrade, Registries: own.Registries, Network: Network{CACerts: own.Network.CACerts},
-		SerialConsole: own.SerialConsole, Encryption: own.Encryption,
+		SerialConsole: own.SerialConsole, Encryption: own.Encryption, Fleet: own.Fleet,
 	}}
 	if strings.HasPrefix(own.Password, "$") { // a hash
 		next.Cairn.Password = own.Password

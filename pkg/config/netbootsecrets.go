@@ -21,7 +21,8 @@ func (c *Config) PassedOnToAnybody() (next *Config, withheld []string) {
 	own := &next.Cairn
 	withhold("cairn.password", own.Password != "")
 	withhold("cairn.environment", len(own.Environment) > 0)
-	own.Password, own.Environment = "", nil
+	withhold("cairn.fleet", own.Fleet.Token != "")
+	own.Password, own.Environment, own.Fleet = "", nil, Fleet{}
 
 	var hadLogins bool
 	own.Registries, hadLogins = own.Registries.withoutLogins()

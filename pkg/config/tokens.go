@@ -55,7 +55,7 @@ func (m *merger) checkTokens(c *Config) {
 // warnOfSecrets warns of secrets in the tree of the kernel command line.
 func (r *reader) warnOfSecrets(tree *yaml.Node) {
 	const message = "whoever can ask the boot server, and each privileged pod, can read the secret in /proc/cmdline; put it into the configuration file instead"
-	for _, key := range []string{"token", "agent_token", "password", "backup.passphrase", "backup.s3.secret_key"} {
+	for _, key := range []string{"token", "agent_token", "password", "backup.passphrase", "backup.s3.secret_key", "fleet.token"} {
 		if n := get(tree, strings.Split("cairn."+key, ".")...); n != nil {
 			r.warn(n, "cairn."+key, message)
 		}

@@ -141,6 +141,10 @@ type Cairn struct {
 	ShareImages bool `yaml:"share_images,omitempty"`
 	// Netboot lets this node start new machines; see `cairnctl help netboot`.
 	Netboot Netboot `yaml:"netboot,omitempty"`
+	// Hub makes this server the hub, to which the sites of a fleet connect.
+	Hub Hub `yaml:"hub,omitempty"`
+	// Fleet makes this cluster a site of a hub. Its servers link to the hub; on other machines the keys do no harm.
+	Fleet Fleet `yaml:"fleet,omitempty"`
 	// Install makes a USB drive or CD install Cairn, instead of running as a node; see `cairnctl help install`.
 	Install Install `yaml:"install,omitempty"`
 }

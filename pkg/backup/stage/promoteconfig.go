@@ -67,7 +67,7 @@ func clusterSettings(server *config.Config) *config.Config {
 	c := server.PassedOn(config.RoleServer)
 	c.Cairn.Password, c.Cairn.SerialConsole, c.Cairn.DNSNameservers = "", "", nil
 	c.Cairn.Cluster.KubeletArgs, c.Cairn.Cluster.OfflineStart = nil, ""
-	c.Cairn.Backup = server.Cairn.Backup
+	c.Cairn.Backup, c.Cairn.Hub = server.Cairn.Backup, server.Cairn.Hub
 	c.Cairn.Labels = maps.Clone(server.Cairn.Labels) // its pods may select their node by them
 	delete(c.Cairn.Labels, "topology.kubernetes.io/zone")
 	for _, f := range server.WriteFiles {

@@ -54,7 +54,8 @@ var live = []struct {
 	{"cairn.network.interfaces cairn.wifi", Interfaces, "control node dns cairnd"}, // for its links, which would time out first
 	{nodeKeys + " cairn.network.firewall.open cairn.cluster.offline_start", "", "node"},
 	{controlKeys, "", "control"},
-	{"cairn.ntp_servers cairn.upgrade cairn.health cairn.backup", "", "cairnd"},
+	{"cairn.ntp_servers cairn.upgrade cairn.health cairn.backup cairn.fleet", "", "cairnd"},
+	{"cairn.hub", "", "control node"}, // node keeps the firewall
 	{"cairn.netboot", "", "node cairnd"},
 	{"cairn.share_images", "", "containerd cairnd"},
 	{"cairn.registries", "", "containerd"},

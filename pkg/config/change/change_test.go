@@ -3,6 +3,7 @@ package change
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cairn-os/cairn/pkg/config"
@@ -22,6 +23,8 @@ func TestBetween(t *testing.T) {
 		{"{}", "ssh_authorized_keys: ['github:a', 'github:b']", "[ssh keys] [cairnd] []"},
 		{"ssh_authorized_keys: ['github:a']", "{}", "[ssh keys] [cairnd] []"},
 		{"{}", "cairn: {backup: {folder: /var/lib/usb, passphrase: oven tulip gravel}}", "[] [cairnd] []"},
+		{"{}", "cairn: {hub: {port: 8443}}", "[] [control node] []"},
+		{"{}", "cairn: {fleet: {url: 'https://hub', token: 'K10" + strings.Repeat("5f", 32) + "::a:" + strings.Repeat("x", 32) + "'}}", "[] [cairnd] []"},
 		{"hostname: a", "hostname: b\nrun_cmd: [a]\ncairn: {labels: {a: b}}", "[] [node] [hostname run_cmd]"},
 		{"{}", "cairn: {cluster: {disable: [flannel]}}", "[] [] [cairn.cluster.disable]"},
 		{"{}", "cairn: {cluster: {kubelet_args: [resolv-conf=/var/resolv.conf]}}", "[] [node dns] []"},

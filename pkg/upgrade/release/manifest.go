@@ -8,7 +8,7 @@ import (
 // ConfigSchema is the number of the configuration's schema that this source
 // tree reads and writes. It grows with a change after which an older release
 // could not read what a newer one wrote.
-const ConfigSchema = 9
+const ConfigSchema = 10
 
 // MaxManifestSize is the size of the largest Manifest in bytes.
 const MaxManifestSize = 64 << 10
