@@ -1,4 +1,4 @@
-// Package netspace gives tests network namespaces beside the one that they run in. Tests need root for them.
+// Package netspace gives tests and tools network namespaces beside the one that they run in. That needs root.
 package netspace
 
 import (
@@ -17,16 +17,26 @@ type Space netns.NsHandle
 // New returns a new namespace, which lasts until the test ends.
 func New(t testing.TB) Space {
 	t.Helper()
-	var ns netns.NsHandle
-	if err := onThread(func() (err error) {
-		ns, err = netns.New() // and enters it
-		return err
-	}); err != nil {
+	s, err := Open()
+	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { ns.Close() })
-	return Space(ns)
+	t.Cleanup(func() { s.Close() })
+	return s
 }
+
+// Open returns a new namespace, which the caller must close.
+func Open() (Space, error) {
+	var ns netns.NsHandle
+	err := onThread(func() (err error) {
+		ns, err = netns.New() // and enters it
+		return err
+	})
+	return Space(ns), err
+}
+
+// Close lets the namespace end with its last process and socket.
+func (s Space) Close() error { return (*netns.NsHandle)(&s).Close() }
 
 // Do runs do in the namespace. Processes that it starts live there, too.
 func (s Space) Do(do func() error) error {

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"sync"
 	"time"
-
-	"github.com/vishvananda/netlink"
 )
 
 // Direction is which way packets go, as the node sees it.
@@ -57,16 +55,7 @@ func (l *Link) Cut() error { return l.plug(false) }
 func (l *Link) Restore() error { return l.plug(true) }
 
 func (l *Link) plug(in bool) error {
-	return l.locked("plug", func() error {
-		link, err := netlink.LinkByName(l.node.link)
-		if err != nil {
-			return err
-		}
-		if in {
-			return netlink.LinkSetUp(link)
-		}
-		return netlink.LinkSetDown(link)
-	})
+	return l.locked("plug", func() error { return setLink(l.node.link, in) })
 }
 
 // Block drops everything that goes between this node and another, broadcasts
@@ -158,7 +147,7 @@ func (l *Link) locked(what string, f func() error) error {
 	defer l.mu.Unlock()
 	err := errors.New("the node has ended")
 	if !l.ended {
-		err = f()
+		err = l.node.atBridge(f)
 	}
 	if err != nil {
 		return fmt.Errorf("%s the cable of node %s: %w", what, l.node.cfg.Name, err)

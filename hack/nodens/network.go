@@ -52,31 +52,48 @@ func withSharedLock(f func() error) error {
 // attach plugs the node's eth0 into the bridge.
 func (n *Node) attach() error {
 	return withSharedLock(func() error {
-		// What a killed program left would be faults that nobody asked for.
-		if err := removeRules(tableName(n.cfg.Name)); err != nil {
-			return err
-		}
-		bridge, err := ensureBridge(n.cfg.Bridge, n.cfg.bridgeAddresses())
-		if err != nil {
-			return fmt.Errorf("bridge %s: %w", n.cfg.Bridge, err)
-		}
-		if err := removeLink(n.link); err != nil {
-			return err
-		}
-		veth := &netlink.Veth{
-			LinkAttrs:        netlink.LinkAttrs{Name: n.link, MasterIndex: bridge.Attrs().Index},
-			PeerName:         nodeDevice,
-			PeerHardwareAddr: hardwareAddress(n.cfg.Name),
-			PeerNamespace:    netlink.NsPid(n.pid),
-		}
-		if err := netlink.LinkAdd(veth); err != nil {
-			return fmt.Errorf("add link %s: %w", n.link, err)
-		}
-		if err := netlink.LinkSetUp(veth); err != nil {
-			return fmt.Errorf("set link %s up: %w", n.link, err)
-		}
-		return nil
+		return n.atBridge(func() error { return plugIn(n.cfg.Name, n.cfg.Bridge, n.cfg.bridgeAddresses(), netlink.NsPid(n.pid)) })
 	})
+}
+
+// plugIn lays the cable of a node or router from a bridge to eth0 in a namespace, which is a netlink.NsPid or NsFd.
+func plugIn(name, bridgeName string, bridgeAddresses []netip.Prefix, namespace any) error {
+	// What a killed program left would be faults that nobody asked for.
+	if err := removeRules(tableName(name)); err != nil {
+		return err
+	}
+	bridge, err := ensureBridge(bridgeName, bridgeAddresses)
+	if err != nil {
+		return fmt.Errorf("bridge %s: %w", bridgeName, err)
+	}
+	link := linkName(name)
+	if err := removeLink(link); err != nil {
+		return err
+	}
+	veth := &netlink.Veth{
+		LinkAttrs:        netlink.LinkAttrs{Name: link, MasterIndex: bridge.Attrs().Index},
+		PeerName:         nodeDevice,
+		PeerHardwareAddr: hardwareAddress(name),
+		PeerNamespace:    namespace,
+	}
+	if err := netlink.LinkAdd(veth); err != nil {
+		return fmt.Errorf("add link %s: %w", link, err)
+	}
+	if err := netlink.LinkSetUp(veth); err != nil {
+		return fmt.Errorf("set link %s up: %w", link, err)
+	}
+	return nil
+}
+
+func setLink(name string, up bool) error {
+	link, err := netlink.LinkByName(name)
+	if err != nil {
+		return err
+	}
+	if up {
+		return netlink.LinkSetUp(link)
+	}
+	return netlink.LinkSetDown(link)
 }
 
 // nodeDevice is the node's network card.
@@ -128,35 +145,38 @@ func ensureBridge(name string, addresses []netip.Prefix) (netlink.Link, error) {
 	return link, netlink.LinkSetUp(link)
 }
 
-// detach unplugs the node, and removes the bridge after the last one.
+// detach unplugs the node.
 func (n *Node) detach() error {
-	faults := n.cable.end()
-	err := withSharedLock(func() error {
-		if err := removeRules(tableName(n.cfg.Name)); err != nil {
-			return err
-		}
-		if err := removeLink(n.link); err != nil {
-			return err
-		}
-		bridge, err := netlink.LinkByName(n.cfg.Bridge)
-		if errors.As(err, &netlink.LinkNotFoundError{}) {
+	return n.atBridge(func() error {
+		return errors.Join(n.cable.end(), withSharedLock(func() error { return unplug(n.cfg.Name, n.cfg.Bridge) }))
+	})
+}
+
+// unplug undoes plugIn, and removes the bridge after its last cable.
+func unplug(name, bridgeName string) error {
+	if err := removeRules(tableName(name)); err != nil {
+		return err
+	}
+	if err := removeLink(linkName(name)); err != nil {
+		return err
+	}
+	bridge, err := netlink.LinkByName(bridgeName)
+	if errors.As(err, &netlink.LinkNotFoundError{}) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	links, err := netlink.LinkList()
+	if err != nil {
+		return err
+	}
+	for _, l := range links {
+		if l.Attrs().MasterIndex == bridge.Attrs().Index {
 			return nil
 		}
-		if err != nil {
-			return err
-		}
-		links, err := netlink.LinkList()
-		if err != nil {
-			return err
-		}
-		for _, l := range links {
-			if l.Attrs().MasterIndex == bridge.Attrs().Index {
-				return nil
-			}
-		}
-		return netlink.LinkDel(bridge)
-	})
-	return errors.Join(faults, err)
+	}
+	return netlink.LinkDel(bridge)
 }
 
 func removeLink(name string) error {

@@ -49,6 +49,8 @@ type Config struct {
 	Address6 netip.Prefix
 	// Bridge joins nodes; empty means DefaultBridge.
 	Bridge string
+	// Router, if set, has the bridge in the place of the build machine.
+	Router *Router
 	// Console receives what the node writes to its console; nil drops it.
 	Console io.Writer
 	// ConsoleIn is typed at the console; it may be nil.

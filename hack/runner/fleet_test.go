@@ -49,6 +49,7 @@ type fleetSpec struct {
 	dhcp     bool
 	slots    *slots            // for a machine that can be upgraded
 	files    map[string][]byte // see NativeOptions.Files
+	shop     *Shop             // for a machine behind a NAT
 }
 
 // server, agent and first are the cloud-configs of a fleet; url is of a server that is there already.
@@ -104,6 +105,9 @@ func (f *fleet) start(ctx context.Context, s fleetSpec) (*Native, error) {
 	o := NativeOptions{Name: s.name, Address: mustPrefix(s.address), State: filepath.Join(f.dir, s.name), Config: []byte(s.config), Files: s.files, DHCP: s.dhcp}
 	if s.address6 != "" {
 		o.Address6 = netip.MustParsePrefix(s.address6 + "/64")
+	}
+	if s.shop != nil {
+		o.Router = s.shop.Router
 	}
 	if s.slots != nil {
 		if err := s.slots.boot(ctx, &o); err != nil {

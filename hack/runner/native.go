@@ -39,6 +39,8 @@ type NativeOptions struct {
 	Root, Disk, Cmdline string
 	WritableRoot        bool // see nodens.Config
 	CPUPercent          int  // see nodens.Config
+	// Router is that of a Shop; may be nil. This machine reaches neither API nor Page behind it.
+	Router *nodens.Router
 }
 
 // Native is a machine in namespaces of this one.
@@ -70,7 +72,7 @@ func StartNative(ctx context.Context, built *image.Output, o NativeOptions) (*Na
 	m := &Native{o: o, console: NewConsole(o.Console), powerOn: time.Now(), done: make(chan struct{})}
 	m.node, err = nodens.Start(ctx, nodens.Config{
 		Tree: cmp.Or(o.Root, built.Tree), Disk: o.Disk, Cmdline: o.cmdline(), StateDir: state, Name: o.Name, Address: o.Address, Address6: o.Address6,
-		Console: m.console, ConsoleIn: o.Input, Seed: files, WritableRoot: o.WritableRoot, CPUPercent: o.CPUPercent,
+		Console: m.console, ConsoleIn: o.Input, Seed: files, WritableRoot: o.WritableRoot, CPUPercent: o.CPUPercent, Router: o.Router,
 	})
 	if err != nil {
 		return nil, err
