@@ -163,25 +163,3 @@ func serverName(v controlapi.Server) string {
 	}
 	return v.Name
 }
-
-// span formats a duration in its two largest units.
-func span(d time.Duration) string {
-	if d < 0 {
-		return "-" + span(-d)
-	}
-	for _, u := range []struct {
-		size time.Duration
-		name string
-		next time.Duration
-		sub  string
-	}{{24 * time.Hour, "d", time.Hour, "h"}, {time.Hour, "h", time.Minute, "m"}, {time.Minute, "m", time.Second, "s"}} {
-		if d >= u.size {
-			text := fmt.Sprintf("%d%s", d/u.size, u.name)
-			if rest := d % u.size / u.next; rest > 0 {
-				text += fmt.Sprintf("%d%s", rest, u.sub)
-			}
-			return text
-		}
-	}
-	return fmt.Sprintf("%ds", d/time.Second)
-}

@@ -20,7 +20,7 @@ func login(_ context.Context, path, kubeContext string) (remote.Client, error) {
 	}
 	client, err := kubeclient.Load(cmp.Or(path, os.Getenv("KUBECONFIG"), serverKubeconfig))
 	if err != nil {
-		return remote.Client{}, fmt.Errorf("%w; use --node on a server or on a workstation", err)
+		return remote.Client{}, fmt.Errorf("%w; run this on a server or on a workstation", err)
 	}
 	return remote.Client{HTTP: client.HTTP, Server: client.Server}, nil
 }

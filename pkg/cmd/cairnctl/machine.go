@@ -32,6 +32,7 @@ func sections(p paths) []section {
 		}},
 		{"Releases:", []*cobra.Command{upgradeCommand(n), rollbackCommand(n), firmwareCommand(p.root), releaseCommand(p.root)}},
 		{"The cluster:", []*cobra.Command{clusterCommand(n), machinesCommand(n), tokenCommand(n), kubeconfigCommand(n), certificateCommand(n)}},
+		{"Many clusters:", []*cobra.Command{fleetCommand()}},
 		{"Kubernetes' state:", []*cobra.Command{backupCommand(n), restoreCommand(n), storeCommand(n)}},
 		{"Configuration and images:", []*cobra.Command{
 			group("config", "Check, migrate and apply cloud-configs, and show those that the machine ran with", "",

@@ -14,8 +14,8 @@ import (
 // remoteFlags are the flags that the workstation keeps for itself.
 var remoteFlags = []struct{ name, usage string }{
 	{"node", "run the command on the cluster's machine `NAME`, or on all"},
-	{"kubeconfig", "kubeconfig `FILE` for --node (default: as kubectl)"},
-	{"context", "the kubeconfig's context `NAME` for --node"},
+	{"kubeconfig", "kubeconfig `FILE` for --node and fleet (default: as kubectl)"},
+	{"context", "the kubeconfig's context `NAME` for --node and fleet"},
 }
 
 // describeRemoteFlags adds remoteFlags to the help.
@@ -25,10 +25,14 @@ func describeRemoteFlags(root *cobra.Command) {
 	}
 }
 
-// refuseRemoteFlags returns an error if one of remoteFlags has reached a command that runs here.
-func refuseRemoteFlags(root *cobra.Command) error {
+// refuseRemoteFlags returns an error if one of remoteFlags has reached a command that runs here, and has no use for it.
+func refuseRemoteFlags(cmd *cobra.Command) error {
+	logsIn := false
+	for c := cmd; c != nil; c = c.Parent() {
+		logsIn = logsIn || c.Annotations[usesKubeconfig] != ""
+	}
 	for _, f := range remoteFlags {
-		if root.PersistentFlags().Changed(f.name) {
+		if used := logsIn && f.name != "node"; !used && cmd.Root().PersistentFlags().Changed(f.name) {
 			return usageError{fmt.Errorf("--%s works only in the form: cairnctl --node NAME [--kubeconfig FILE] [--context NAME] COMMAND", f.name)}
 		}
 	}

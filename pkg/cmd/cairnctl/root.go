@@ -120,7 +120,7 @@ func newRoot(p paths) *cobra.Command {
 	acceptForms(root)
 	describeRemoteFlags(root)
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		if err := refuseRemoteFlags(root); err != nil {
+		if err := refuseRemoteFlags(cmd); err != nil {
 			return err
 		}
 		return callerOf(cmd.Context()).admit(cmd, args)

@@ -180,13 +180,7 @@ func printBoot(t io.Writer, st status.Status) {
 }
 
 func freeText(free, total int64) string {
-	size := func(n int64) string {
-		if n < 1<<30 {
-			return fmt.Sprintf("%d MiB", n>>20)
-		}
-		return fmt.Sprintf("%.1f GiB", float64(n)/(1<<30))
-	}
-	return fmt.Sprintf("%s free of %s (%d%%)", size(free), size(total), 100*free/total)
+	return fmt.Sprintf("%s free of %s (%d%%)", sizeText(free), sizeText(total), 100*free/total)
 }
 
 func nodeText(st status.Status) string {
@@ -309,13 +303,6 @@ func phaseResult(p status.Phase) string {
 	default:
 		return "ok"
 	}
-}
-
-func dash(ok bool, s string) string {
-	if !ok {
-		return "-"
-	}
-	return s
 }
 
 func known(s string) string {

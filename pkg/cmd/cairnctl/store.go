@@ -220,19 +220,4 @@ func (n node) memberNames(ctx context.Context) (names []string) {
 	return names
 }
 
-// after puts a separator before a text that is not empty.
-func after(separator, text string) string {
-	if text == "" {
-		return ""
-	}
-	return separator + text
-}
-
-func yes(b bool) string {
-	if b {
-		return "yes"
-	}
-	return "no"
-}
-
 func round(d time.Duration) string { return d.Round(10 * time.Microsecond).String() }

@@ -44,15 +44,9 @@ func printTokens(w io.Writer, all []controlapi.Token) error {
 	t := table.New(w)
 	fmt.Fprint(t, "ID\tROLE\tNODE\tEXPIRES\tONCE\tDESCRIPTION\n")
 	for _, k := range all {
-		expires := "never"
-		switch left := time.Until(k.Expires); {
-		case k.UsedBy != "":
+		expires := expiryText(k.Expires)
+		if k.UsedBy != "" {
 			expires = "used by " + k.UsedBy
-		case k.Expires.IsZero():
-		case left < 0:
-			expires = "has expired"
-		default:
-			expires = "in " + span(left)
 		}
 		table.Printf(t, "%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.Role, dash(k.Node != "", k.Node), expires, dash(k.Once, "yes"), dash(k.Description != "", k.Description))
 	}

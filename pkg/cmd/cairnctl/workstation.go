@@ -16,6 +16,6 @@ func sections(p paths) []section {
 		group("config", "Check and migrate cloud-configs", "", checkConfigCommand(p.root), migrateConfigCommand()),
 		group("backup", "List, fetch and verify backups", "",
 			backupVerifyCommand(), listBackupsCommand(p.root), fetchBackupCommand(p.root, func() target.Fetcher { return target.Fetcher{} })),
-		imageCommand(), flashCommand(), releaseCommand(p.root), versionCommand(),
+		fleetCommand(), imageCommand(), flashCommand(), releaseCommand(p.root), versionCommand(),
 	}}}
 }

@@ -36,7 +36,7 @@ func Access(ctx context.Context, path, kubeContext string) (*http.Client, *url.U
 	rules.ExplicitPath = path
 	chosen, err := open(rules, kubeContext)
 	if clientcmd.IsEmptyConfig(err) {
-		return nil, nil, errors.New("--node needs a kubeconfig: give --kubeconfig FILE, or set KUBECONFIG")
+		return nil, nil, errors.New("this command needs a kubeconfig: give --kubeconfig FILE, or set KUBECONFIG")
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("kubeconfig: %w", err)
