@@ -140,7 +140,7 @@ func fleetRemoveCommand() *cobra.Command {
 			return c.Remove(ctx, strings.ToLower(args[0]))
 		})
 	}, func(w io.Writer, m fleet.Metadata) error {
-		table.Printf(w, "Site %s is removed from the hub. The shop itself keeps running.\n", m.Name)
+		table.Printf(w, "Site %s is removed from the namespace %s. The shop itself keeps running.\n", m.Name, m.Namespace)
 		return nil
 	})
 }

@@ -128,6 +128,22 @@ func TestFleetCommands(t *testing.T) {
 	}
 }
 
+// TestFleetNamesake: a Site that takes the name of another shows as a problem, and the commands still mean the real one.
+func TestFleetNamesake(t *testing.T) {
+	namesake := shop(1, fleet.NeverSeen, fleet.Problem{Problem: problem.Problem{Code: "SiteConflict", Severity: problem.Error}})
+	namesake.Metadata.Namespace, namesake.Spec.Key = "east", ""
+	changes := hubAt(t, map[string]any{
+		"GET " + fleet.SummariesPath:  fleet.SummaryList{Sites: []fleet.Site{namesake, shop(1, fleet.Healthy)}},
+		"GET " + fleet.ApplicantsPath: fleet.ApplicantList{}, "DELETE " + sitePath: struct{}{},
+	})
+	if out, _, code := cairnctl(t, paths{}, "fleet", "status"); code != exitFailed || !strings.Contains(out, "SiteConflict") {
+		t.Errorf("status: exit code %d, %q", code, out)
+	}
+	if _, errs, code := cairnctl(t, paths{}, "fleet", "remove", "shop-1"); code != exitOK || <-changes != "DELETE "+sitePath {
+		t.Errorf("remove: exit code %d, %q", code, errs)
+	}
+}
+
 func TestFleetTokenCreate(t *testing.T) {
 	changes := hubAt(t, map[string]any{"POST " + fleet.TokensPath: fleet.Token{ID: "id", Text: "K10ab::id:secret", Port: 8443}})
 	out, errs, code := cairnctl(t, paths{}, "fleet", "token", "create", "--name", "shop-1", "--ttl", "30d")

@@ -41,7 +41,9 @@ func printSite(w io.Writer, s fleet.Site, now time.Time) error {
 
 func siteVerdict(s fleet.Site, now time.Time) string {
 	switch state := overview.State(s); {
-	case state == fleet.NeverSeen && s.Spec.Key == "":
+	case overview.Ignored(s):
+		return "is ignored by the hub."
+	case overview.Planned(s):
 		return "has never connected: no site has used a token for this name."
 	case state == fleet.NeverSeen:
 		return "is approved, and has not reported yet. See `cairnctl status` in the shop."

@@ -181,10 +181,8 @@ func printSites(t io.Writer, sites []fleet.Site, now time.Time) {
 	}
 	for _, s := range sites {
 		var codes []string
-		if overview.Online(s) {
-			for _, p := range s.Status.Problems {
-				codes = append(codes, cell(string(p.Code)))
-			}
+		for _, p := range overview.Problems(s) {
+			codes = append(codes, cell(string(p.Code)))
 		}
 		table.Printf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%s\n", s.Metadata.Name, s.Metadata.Namespace, stateText(overview.State(s)), ageText(s.Status.Since, now),
 			cell(s.Status.Versions), ageText(s.Status.LastBackup, now), dash(len(codes) > 0, strings.Join(codes, ",")))

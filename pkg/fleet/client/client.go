@@ -79,13 +79,12 @@ func (c Client) find(ctx context.Context, name string) (fleet.Metadata, error) {
 		return fleet.Metadata{}, err
 	}
 	all = slices.DeleteFunc(all, func(s fleet.Site) bool { return s.Metadata.Name != name })
-	switch len(all) {
-	case 0:
+	if len(all) == 0 {
 		return fleet.Metadata{}, fmt.Errorf("the hub has no site %q that you may see; `cairnctl fleet status --all` lists the sites", name)
-	case 1:
-		return all[0].Metadata, nil
 	}
-	return fleet.Metadata{}, fmt.Errorf("several namespaces have a Site %q; find them with `kubectl get sites --all-namespaces`, and delete all but one", name)
+	// Another namespace may have a Site of the same name, which the hub ignores. It must not shield the real one from its removal.
+	accepted := slices.IndexFunc(all, func(s fleet.Site) bool { return !overview.Ignored(s) })
+	return all[max(accepted, 0)].Metadata, nil
 }
 
 func sitePath(m fleet.Metadata) string {

@@ -16,7 +16,7 @@ import (
 
 // ErrNoHub says that the API server belongs to a cluster that is no hub.
 var ErrNoHub = errors.New("this cluster is not a hub. Use the hub's kubeconfig, or make this cluster one: " +
-	"add `cairn: {hub: {port: 443}}` to the config of its server. See `cairnctl help fleet`")
+	"add `cairn: {hub: {port: 8443}}` to the config of its server. See `cairnctl help fleet`")
 
 // Refusal is the hub's reason for not doing something.
 type Refusal struct {

@@ -17,7 +17,7 @@ type Overview struct {
 	// NeedsAttention says that somebody should look: NeedsAttention is true of a site, or a site waits.
 	NeedsAttention bool                `json:"needsAttention"`
 	States         map[fleet.State]int `json:"states"`
-	// Problems are those of the sites that are online: errors first, then the most common. An offline site's may be long gone.
+	// Problems has errors first, and then the most common.
 	Problems  []ProblemGroup    `json:"problems"`
 	Offline   []Absence         `json:"offline"` // the latest first
 	NeverSeen []string          `json:"neverSeen"`
@@ -83,11 +83,24 @@ func State(s fleet.Site) fleet.State { return cmp.Or(s.Status.State, fleet.Never
 // Online reports whether a site has a link and has reported, so that its status tells the present.
 func Online(s fleet.Site) bool { return State(s) != fleet.Offline && State(s) != fleet.NeverSeen }
 
-// NeedsAttention reports whether somebody should look at a site. One without a key is only planned.
-func NeedsAttention(s fleet.Site) bool {
-	planned := State(s) == fleet.NeverSeen && s.Spec.Key == ""
-	return State(s) != fleet.Healthy && !planned
+// Planned reports whether a site has only a name so far: no cluster has been approved for it.
+func Planned(s fleet.Site) bool {
+	return State(s) == fleet.NeverSeen && s.Spec.Key == "" && !Ignored(s)
 }
+
+// Ignored reports whether the hub refuses a Site, which then has the hub's reason as its problem.
+func Ignored(s fleet.Site) bool { return State(s) == fleet.NeverSeen && len(s.Status.Problems) > 0 }
+
+// Problems returns the present problems of a site. Those in an offline site's last report may be long gone.
+func Problems(s fleet.Site) []fleet.Problem {
+	if State(s) == fleet.Offline {
+		return nil
+	}
+	return s.Status.Problems
+}
+
+// NeedsAttention reports whether somebody should look at a site.
+func NeedsAttention(s fleet.Site) bool { return State(s) != fleet.Healthy && !Planned(s) }
 
 // Versions returns the versions that the machines of a site run, each once.
 func Versions(s fleet.Site) []string {
@@ -117,11 +130,8 @@ func groupProblems(sites []fleet.Site) []ProblemGroup {
 	}
 	names := map[kind][]string{}
 	for _, s := range sites {
-		if !Online(s) {
-			continue
-		}
 		seen := map[kind]bool{}
-		for _, p := range s.Status.Problems {
+		for _, p := range Problems(s) {
 			if k := (kind{p.Code, p.Severity}); !seen[k] {
 				seen[k] = true
 				names[k] = append(names[k], s.Metadata.Name)
