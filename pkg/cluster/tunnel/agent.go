@@ -54,9 +54,9 @@ func RunAgent(ctx context.Context, o AgentOptions) error {
 		own = append(own, a.Unmap().String())
 	}
 	k := keeper{
-		kind: "tunnel", path: Path, addresses: strings.Join(own, ","), handler: http.HandlerFunc(o.carry),
-		servers: o.Servers, tls: o.TLS, log: o.Log, report: func(string, error) {},
-		ping: o.ping, firstRetry: o.retry, lastRetry: 5 * o.retry, refresh: 2 * o.retry,
+		kind: "tunnel", path: Path, header: http.Header{addressesHeader: {strings.Join(own, ",")}}, handler: http.HandlerFunc(o.carry),
+		servers: o.Servers, tls: o.TLS, log: o.Log, report: func(string, error) {}, connect: new(net.Dialer).DialContext,
+		http2: http2Config(o.ping), handshake: handshakeTimeout, pause: backoff(o.retry, 5*o.retry), refresh: 2 * o.retry,
 	}
 	k.run(ctx)
 	return nil

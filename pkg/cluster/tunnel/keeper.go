@@ -2,6 +2,7 @@ package tunnel
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -12,32 +13,60 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // ErrRefused says that a server has answered, and gives no tunnel or link. What it refuses follows the text.
 var ErrRefused = errors.New("the server gives no")
 
+// RefusedError is an ErrRefused with the server's answer.
+type RefusedError struct {
+	Code int    // the HTTP status code
+	Text string // what the server says, as one short line
+	kind string
+}
+
+func (e *RefusedError) Error() string {
+	return fmt.Sprintf("%v %s: %d %s: %s", ErrRefused, e.kind, e.Code, http.StatusText(e.Code), e.Text)
+}
+
+func (e *RefusedError) Unwrap() error { return ErrRefused }
+
+// maxAnswerBytes bounds the answer to a request that changes what a connection carries.
+const maxAnswerBytes = 16 << 10
+
 // keeper is the machine's end of tunnels or of links. It keeps one connection to each server, and serves HTTP/2 on it.
 type keeper struct {
-	kind      string // "tunnel" or "management connection", for messages
-	path      string
-	addresses string // the value of addressesHeader
-	handler   http.Handler
-	servers   func() []string
-	tls       func() (*tls.Config, error)
-	dialer    net.Dialer
-	log       *slog.Logger
+	kind    string // such as "tunnel", for messages
+	path    string
+	header  http.Header // of the request for a connection
+	handler http.Handler
+	servers func() []string
+	tls     func() (*tls.Config, error)
+	connect func(ctx context.Context, network, address string) (net.Conn, error)
+	log     *slog.Logger
 	// report is told nil when the connection to a server is up, and otherwise why it is not.
 	report func(server string, err error)
 
-	ping                  time.Duration // how long a connection may be silent
-	firstRetry, lastRetry time.Duration // the shortest and the longest pause between two attempts
-	refresh               time.Duration // how often servers is called
+	http2          *http.HTTP2Config
+	maxHeaderBytes int           // of the server's requests; 0 is net/http's default
+	handshake      time.Duration // how long an attempt may take
+	// pause returns the time until the next attempt, after that many pauses since the last connection.
+	pause   func(pauses int) time.Duration
+	refresh time.Duration // how often servers is called
+}
+
+// backoff returns pauses that double from first to last. They are random, so that nodes that lost a server together do not come back
+// together.
+func backoff(first, last time.Duration) func(int) time.Duration {
+	return func(pauses int) time.Duration {
+		longest := min(first<<min(pauses, 16), last)
+		return longest/2 + rand.N(longest/2)
+	}
 }
 
 // run keeps the connections until ctx ends.
@@ -64,7 +93,7 @@ func (k *keeper) run(ctx context.Context) {
 		}
 		pause := k.refresh
 		if len(want) == 0 { // the machine is about to join
-			pause = k.firstRetry
+			pause = k.pause(0)
 		}
 		if retry.Pause(ctx, pause) != nil {
 			return
@@ -76,7 +105,7 @@ func (k *keeper) run(ctx context.Context) {
 func (k *keeper) keep(ctx context.Context, server string) {
 	log := k.log.With("server", server)
 	said := ""
-	for pause := k.firstRetry; ; pause = min(2*pause, k.lastRetry) {
+	for pauses := 0; ; pauses++ {
 		conn, err := k.dial(ctx, server)
 		k.report(server, err)
 		if err == nil {
@@ -87,13 +116,12 @@ func (k *keeper) keep(ctx context.Context, server string) {
 			if ctx.Err() == nil {
 				log.Warn(k.kind+" lost", "after", time.Since(begin).Round(time.Second))
 			}
-			said, pause = "", k.firstRetry
+			said, pauses = "", 0
 		} else if err.Error() != said && ctx.Err() == nil {
 			said = err.Error()
 			log.Warn(k.kind+" failed, trying again", "error", err)
 		}
-		// Nodes that lost a server together do not come back together.
-		if retry.Pause(ctx, pause/2+rand.N(pause/2)) != nil {
+		if retry.Pause(ctx, k.pause(pauses)) != nil {
 			return
 		}
 	}
@@ -107,14 +135,20 @@ func (k *keeper) dial(ctx context.Context, server string) (net.Conn, error) {
 	}
 	config = config.Clone()
 	config.NextProtos = []string{"http/1.1"} // HTTP/2 has no upgrade
-	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	if config.ServerName == "" {
+		config.ServerName, _, _ = net.SplitHostPort(server) // connect refuses a wrong address
+	}
+	ctx, cancel := context.WithTimeout(ctx, k.handshake)
 	defer cancel()
-	conn, err := (&tls.Dialer{NetDialer: &k.dialer, Config: config}).DialContext(ctx, "tcp", server)
+	tcp, err := k.connect(ctx, "tcp", server)
 	if err != nil {
 		return nil, err
 	}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	err = k.request(conn, server)
+	conn := tls.Client(tcp, config)
+	stop := context.AfterFunc(ctx, func() { tcp.Close() })
+	if err = conn.Handshake(); err == nil {
+		err = k.request(conn, server)
+	}
 	if !stop() {
 		err = context.Cause(ctx)
 	}
@@ -126,20 +160,28 @@ func (k *keeper) dial(ctx context.Context, server string) (net.Conn, error) {
 }
 
 func (k *keeper) request(conn net.Conn, server string) error {
-	if _, err := fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n%s: %s\r\n\r\n",
-		k.path, server, upgrade, addressesHeader, k.addresses); err != nil {
+	var text bytes.Buffer
+	fmt.Fprintf(&text, "GET %s HTTP/1.1\r\nHost: %s\r\nConnection: Upgrade\r\nUpgrade: %s\r\n", k.path, server, upgrade)
+	_ = k.header.Write(&text) // a buffer takes all
+	text.WriteString("\r\n")
+	if _, err := text.WriteTo(conn); err != nil {
 		return fmt.Errorf("ask for a %s: %w", k.kind, err)
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(io.LimitReader(byteReader{conn}, http.DefaultMaxHeaderBytes)), nil)
+	answer, err := ReadAnswer(conn, nil)
 	if err != nil {
 		return fmt.Errorf("read the answer to the request for a %s: %w", k.kind, err)
 	}
 	defer answer.Body.Close()
 	if answer.StatusCode != http.StatusSwitchingProtocols {
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, 256)) // only explains the status
-		return fmt.Errorf("%w %s: %s: %s", ErrRefused, k.kind, answer.Status, strings.TrimSpace(string(text)))
+		return &RefusedError{Code: answer.StatusCode, Text: problem.Printable(string(text)), kind: k.kind}
 	}
 	return nil
+}
+
+// ReadAnswer reads the answer to a request for an upgrade, or to a CONNECT. What follows its head stays in conn. r is nil for a GET.
+func ReadAnswer(conn io.Reader, r *http.Request) (*http.Response, error) {
+	return http.ReadResponse(bufio.NewReader(io.LimitReader(byteReader{conn}, maxAnswerBytes)), r)
 }
 
 // byteReader reads one byte at a time, so that what follows an answer stays in the connection.
@@ -151,7 +193,7 @@ func (b byteReader) Read(p []byte) (int, error) { return b.r.Read(p[:min(1, len(
 func (k *keeper) serve(ctx context.Context, conn net.Conn) {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	s := &http.Server{
-		Handler: k.handler, Protocols: http2Only(), HTTP2: http2Config(k.ping),
+		Handler: k.handler, Protocols: http2Only(), HTTP2: k.http2, MaxHeaderBytes: k.maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(k.log.Handler(), slog.LevelDebug),
 	}
 	_ = s.Serve(&single{Conn: conn, closed: make(chan struct{})}) // always says that the connection is closed

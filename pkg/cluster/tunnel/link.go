@@ -44,8 +44,8 @@ type LinkOptions struct {
 func RunLink(ctx context.Context, o LinkOptions) {
 	k := keeper{
 		kind: "management connection", path: LinkPath, handler: o.Handler, servers: o.Servers, tls: o.TLS, log: o.Log, report: o.Report,
-		dialer: net.Dialer{KeepAlive: -1}, // it would cost three times as much as the pings
-		ping:   linkPing, firstRetry: firstRetry, lastRetry: linkRetry, refresh: linkRefresh,
+		connect: (&net.Dialer{KeepAlive: -1}).DialContext, // it would cost three times as much as the pings
+		http2:   http2Config(linkPing), handshake: handshakeTimeout, pause: backoff(firstRetry, linkRetry), refresh: linkRefresh,
 	}
 	k.run(ctx)
 }
