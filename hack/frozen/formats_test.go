@@ -78,6 +78,7 @@ var formats = []format{
 		{"hello", "pkg/fleet", "Hello"},
 		{"standing", "pkg/fleet", "Standing"},
 		{"report", "pkg/fleet", "Report"},
+		{"report", "pkg/boot/status", "ReportAnnotation"},
 		{"site", "pkg/fleet", "Group Resource Site"},
 		{"api", "pkg/fleet", "HubGroup SummariesPath ApplicantsPath ApprovalsPath TokensPath"},
 		{"summaries", "pkg/fleet", "SummaryList"},
@@ -186,7 +187,7 @@ var notFormats = map[string]string{
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, OCI, LUKS or Tang defines it": `
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
-		pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
+		pkg/fleet/site.node pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
 	"it reads a part of another format":       "pkg/backup/stage.Access.add",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",

@@ -44,7 +44,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/upgrade/release"
 )
 
-// Options configure a Machine. All but Kubeconfig, Membership, Token, NTPServers, SSHKeys and Backups are required.
+// Options configure a Machine. All but Kubeconfig, Membership, Token, NTPServers, SSHKeys, Backups and Fleet are required.
 type Options struct {
 	Node string // name of the Kubernetes node
 	// Kubeconfig is the path of the kubelet's. Empty: this machine is no Kubernetes node, as a witness is none.
@@ -65,7 +65,16 @@ type Options struct {
 	Config     config.Cairn // for netboot, share_images and the screen
 	Upgrades   Upgrades
 	Backups    *schedule.Machine // nil on a machine that is no node
+	Fleet      Fleet             // nil without cairn.fleet, and on a machine that is no node
 	Log        *slog.Logger
+}
+
+// Fleet is the machine's part in a fleet; package fleet/site has it.
+type Fleet interface {
+	// Run works until ctx ends.
+	Run(ctx context.Context)
+	// Hub returns the state of the link, or nil on an agent. It never waits.
+	Hub() *status.Hub
 }
 
 // Machine is a running daemon.
@@ -206,6 +215,9 @@ func (m *Machine) Run(ctx context.Context) error {
 	}
 	if m.opt.Backups != nil {
 		wg.Go(func() { m.sendBackups(ctx) })
+	}
+	if m.opt.Fleet != nil {
+		wg.Go(func() { m.opt.Fleet.Run(ctx) })
 	}
 	if m.opt.Screen {
 		wg.Go(func() { m.showScreen(ctx) })
@@ -352,6 +364,9 @@ func (m *Machine) Status(ctx context.Context) (status.Status, error) {
 	}
 	if m.opt.Backups != nil {
 		st.Backup = m.opt.Backups.Status(time.Now())
+	}
+	if m.opt.Fleet != nil {
+		st.Hub = m.opt.Fleet.Hub()
 	}
 	own := m.membership()
 	if own.ServerToken != "" && own.ServerToken == token.Mark(m.opt.Token) {

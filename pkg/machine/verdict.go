@@ -18,11 +18,14 @@ const bootGrace = 5 * time.Minute
 
 // reportVerdict keeps the machine's verdict in its Node until ctx ends.
 func (m *Machine) reportVerdict(ctx context.Context) {
-	api := kubeclient.Direct{
-		TLSDir: m.opt.TLSDir, User: "kubelet-client", Membership: m.opt.Membership, First: []string{layout.OwnBalancer()},
-	}
-	w := verdictwatch.Watcher{Problems: m.ownProblems, Node: ownnode.Client{Name: m.opt.Node, Access: api.Access}, Log: m.opt.Log}
+	w := verdictwatch.Watcher{Problems: m.ownProblems, Node: m.opt.OwnNode(), NoFleet: m.opt.Fleet == nil, Log: m.opt.Log}
 	w.Run(ctx)
+}
+
+// OwnNode returns a client with the kubelet's rights, which works without the process node.
+func (o Options) OwnNode() ownnode.Client {
+	api := kubeclient.Direct{TLSDir: o.TLSDir, User: "kubelet-client", Membership: o.Membership, First: []string{layout.OwnBalancer()}}
+	return ownnode.Client{Name: o.Node, Access: api.Access}
 }
 
 // localStatus is the status with the problems that the machine knows without asking the store or the cluster.

@@ -74,6 +74,8 @@ type Status struct {
 	Workloads *Workloads `json:"workloads,omitempty"`
 	// Links are the connections by which "cairnctl --node" reaches the machine. They do not change the verdict.
 	Links []Link `json:"remote_connections,omitempty"`
+	// Hub is nil without cairn.fleet, on machines that are no server, and without cairnd. It does not change the verdict.
+	Hub *Hub `json:"hub,omitempty"`
 	// Drivers is nil if no device waits for a driver, and until package inspect has looked. It does not change the verdict.
 	Drivers *Drivers `json:"drivers,omitempty"`
 	// Wear is nil if no disk tells its wear, and until package inspect has asked.

@@ -15,7 +15,9 @@ const (
 	UnhealthyCondition = "MachineUnhealthy"
 	// ProblemsAnnotation has on a Node the errors of its machine and of that one's volumes, as a problem.List in JSON.
 	ProblemsAnnotation = "cairn-os.io/problems"
-	// MaxReported is how many problems that annotation has at most.
+	// ReportAnnotation has on a Node what the hub is told of its machine, and Kubernetes does not know: a fleet.Report in JSON.
+	ReportAnnotation = "cairn-os.io/report"
+	// MaxReported is how many problems each of these annotations has at most.
 	MaxReported = 10
 )
 
@@ -58,7 +60,9 @@ func (v Verdict) String() string {
 // had before tell since when they last.
 func (s *Status) Conclude(now time.Time, reported ...problem.Problem) {
 	d := diagnosis{Status: *s, now: now}
-	for _, check := range []func(){d.idle, d.disks, d.drivers, d.network, d.servers, d.processes, d.store, d.node, d.checks, d.settings, d.upgrades, d.backups} {
+	for _, check := range []func(){
+		d.idle, d.disks, d.drivers, d.network, d.servers, d.processes, d.store, d.node, d.checks, d.settings, d.upgrades, d.backups, d.hub,
+	} {
 		check()
 	}
 	if problem.List(reported).Has(problem.RunsOffline) { // then the node is not ready until a server returns, and waiting does not help

@@ -98,6 +98,9 @@ func printFacts(t io.Writer, st status.Status) {
 	if st.Backup != nil {
 		fmt.Fprintf(t, "Backup\t%s\n", strings.Join(st.Backup.Lines(), "\n\t"))
 	}
+	if st.Hub != nil {
+		table.Printf(t, "Hub\t%s\n", st.Hub)
+	}
 	table.Printf(t, "Slot\t%s\n", slotText(st.Slot))
 	table.Printf(t, "Release\t%s, Kubernetes %s, Linux %s%s\n", known(st.Release.Version), known(st.Release.Kubernetes), known(st.Release.Kernel),
 		keysText(st.Release))

@@ -18,14 +18,17 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/clockfile"
 	"github.com/cairn-os/cairn/pkg/boot/drivers"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
+	"github.com/cairn-os/cairn/pkg/cluster/atrest"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
+	"github.com/cairn-os/cairn/pkg/fleet/site"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/gcpace"
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/machine"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
 )
@@ -79,7 +82,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 	if err != nil {
 		return fmt.Errorf("host name: %w", err)
 	}
-	m, err := machine.New(machine.Options{
+	opt := machine.Options{
 		Node: host, Role: role, Kubeconfig: kubelet, Membership: membership.Path, Socket: machineapi.Path, InitSocket: initctl.Path,
 		LogDir: logfile.Dir, Token: cfg.Cairn.Token, NTPServers: cfg.Cairn.NTPServers, KeepTime: *keepTime, TimeStamp: clockfile.Path,
 		SSHKeys: cfg.SSHAuthorizedKeys, Idle: *idle, TLSDir: tlsDir, Config: cfg.Cairn, Backups: backups,
@@ -90,7 +93,13 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 			Drivers: &drivers.Machine{Root: "/", Links: drivers.Links, Configured: func() ([]string, error) { return configuredModules(*path) }},
 		},
 		Log: slog.New(slog.NewTextHandler(stderr, nil)),
-	})
+	}
+	if cfg.Cairn.Fleet.URL != "" && kubelet != "" {
+		opt.Fleet = site.NewMember(site.MemberOptions{
+			Fleet: cfg.Cairn.Fleet, Server: role == membership.Server, KeyFile: atrest.Path, Node: opt.OwnNode(), Paths: inspect.OwnPaths(), Log: opt.Log,
+		})
+	}
+	m, err := machine.New(opt)
 	if err != nil {
 		return err
 	}

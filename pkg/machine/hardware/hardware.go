@@ -2,6 +2,7 @@
 package hardware
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"slices"
@@ -39,6 +40,17 @@ func serial(root string) string {
 		}
 	}
 	return ""
+}
+
+// Model returns the maker and the name of the machine below root, or "".
+func Model(root string) string {
+	var words []string
+	for _, path := range []string{"/sys/class/dmi/id/sys_vendor", "/sys/class/dmi/id/product_name"} {
+		if text := attribute(filepath.Join(root, path)); !slices.Contains(placeholders, strings.ToLower(text)) {
+			words = append(words, text)
+		}
+	}
+	return cmp.Or(attribute(filepath.Join(root, "/sys/firmware/devicetree/base/model")), strings.Join(words, " "))
 }
 
 // processorSensors are the hwmon drivers of processors. Others are not read: that may wake a disk, and unconnected inputs tell nonsense.

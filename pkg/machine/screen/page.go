@@ -84,6 +84,8 @@ func advise(st status.Status) (headline, advice string) {
 		return working, "But the internet may be down. Check the router."
 	case st.Verdict.Healthy && st.Trial != nil:
 		return working, "It is finishing an update. Leave it switched on."
+	case st.Verdict.Healthy && st.Hub.Waits():
+		return working, "Head office must approve it. Tell them the code below."
 	case st.Verdict.Healthy:
 		return working, "There is nothing to do. Leave it switched on."
 	case disconnected && slices.ContainsFunc(st.Interfaces, isWiFi):
@@ -146,6 +148,9 @@ func errorNames(st status.Status) string {
 // facts returns what a person on the phone asks for.
 func facts(st status.Status) []fact {
 	all := []fact{{"Name", "", st.Hostname}, {"Address", "", address(st)}, {"Version", "", st.Release.Version}}
+	if st.Hub.Waits() {
+		all = slices.Insert(all, 0, fact{"Code", white, st.Hub.Code})
+	}
 	for _, p := range st.Problems {
 		if p.Code == problem.RunsOffline { // its text has only a number and a time
 			all = append(all, fact{"Pods", "", p.Text})

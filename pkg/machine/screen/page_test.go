@@ -134,3 +134,16 @@ func TestPageFits(t *testing.T) {
 		}
 	}
 }
+
+func TestCodeWhileTheSiteWaits(t *testing.T) {
+	st := healthy()
+	st.Hub = &status.Hub{State: status.HubWaiting, Code: "3f9a-07c2-b41e-55d0"}
+	st.Conclude(time.Now())
+	if got := words(page(st, "")); !strings.Contains(got, "IS WORKING") || !strings.Contains(got, "Code     3f9a-07c2-b41e-55d0\n") {
+		t.Errorf("the page of a site that waits lacks its verdict or its code:\n%s", got)
+	}
+	st.Hub = &status.Hub{State: status.HubConnected, Name: "shop-0421"}
+	if got := page(st, ""); got != page(healthy(), "") {
+		t.Errorf("the page of an approved site differs from that of any other:\n%s", words(got))
+	}
+}

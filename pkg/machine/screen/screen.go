@@ -76,7 +76,8 @@ func (s *screen) refresh(ctx context.Context) {
 	defer cancel()
 	now := time.Now()
 	cheap, err := s.Cheap(ctx)
-	if summary := fmt.Sprint(err == nil, cheap.Problems.Of(problem.Error).Codes(), cheap.Trial != nil, cheap.Interfaces, address(cheap)); summary != s.summary {
+	summary := fmt.Sprint(err == nil, cheap.Problems.Of(problem.Error).Codes(), cheap.Trial != nil, cheap.Interfaces, address(cheap), cheap.Hub.Waits())
+	if summary != s.summary {
 		s.summary, s.changed = summary, now
 	}
 	// The pauses double for as long as nothing changes.

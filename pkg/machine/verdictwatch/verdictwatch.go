@@ -26,12 +26,14 @@ const (
 	looksToRepeat = 30
 )
 
-// Watcher reports the verdict. All its exported fields are required.
+// Watcher reports the verdict. All its exported fields but NoFleet are required.
 type Watcher struct {
 	// Problems returns the present problems, or false if they are not known yet. Everybody who may read Nodes reads them.
 	Problems func(context.Context) (problem.List, bool)
 	Node     ownnode.Client
-	Log      *slog.Logger
+	// NoFleet removes the status.ReportAnnotation, which nobody keeps up to date after cairn.fleet was removed.
+	NoFleet bool
+	Log     *slog.Logger
 
 	bad     int  // looks in a row with a bad verdict
 	due     int  // the value of bad at which the next report is due, after looksToReport
@@ -97,7 +99,11 @@ func (w *Watcher) report(ctx context.Context, errors problem.List) error {
 	if len(errors) > 0 {
 		list, _ = json.Marshal(errors[:min(len(errors), status.MaxReported)]) // it has only texts and times
 	}
-	if err := w.Node.Annotate(ctx, map[string]string{status.ProblemsAnnotation: string(list)}); err != nil {
+	texts := map[string]string{status.ProblemsAnnotation: string(list)}
+	if w.NoFleet {
+		texts[status.ReportAnnotation] = ""
+	}
+	if err := w.Node.Annotate(ctx, texts); err != nil {
 		return err
 	}
 	own := errors.Where(func(p problem.Problem) bool { return p.Code.Layer() < problem.Cluster })

@@ -141,7 +141,7 @@ func (d *drain) step(ctx context.Context) (done bool, err error) {
 // isAlone says whether there is no other node that takes pods now.
 func (d *drain) isAlone(ctx context.Context) (alone bool, err error) {
 	alone = true
-	err = d.nodes(ctx, url.Values{"fieldSelector": {"spec.unschedulable=false"}}, func(n node) bool {
+	err = Nodes(ctx, d.Client, url.Values{"fieldSelector": {"spec.unschedulable=false"}}, func(n node) bool {
 		alone = n.Metadata.Name == d.Name || n.Spec.Unschedulable || !n.ready()
 		return alone
 	})
@@ -150,7 +150,7 @@ func (d *drain) isAlone(ctx context.Context) (alone bool, err error) {
 
 // ServersAway names the other servers of the cluster that are not Ready, restart, or are not sure yet to keep what they run.
 func (c Client) ServersAway(ctx context.Context) (away []string, err error) {
-	err = c.nodes(ctx, url.Values{"labelSelector": {"node-role.kubernetes.io/control-plane"}}, func(n node) bool {
+	err = Nodes(ctx, c, url.Values{"labelSelector": {"node-role.kubernetes.io/control-plane"}}, func(n node) bool {
 		s, err := nodeupgrade.DecodeState(n.Metadata.Annotations[nodeupgrade.StateAnnotation])
 		leaving := err == nil && s.Phase.Away() || n.Metadata.Annotations[nodeupgrade.CordonAnnotation] != ""
 		if n.Metadata.Name != c.Name && (leaving || !n.ready()) {
@@ -164,15 +164,15 @@ func (c Client) ServersAway(ctx context.Context) (away []string, err error) {
 // page is how many nodes an answer holds: one may have 20 KB, and a cluster a thousand.
 const page = "50"
 
-// nodes lists those that query selects until yield says false.
-func (c Client) nodes(ctx context.Context, query url.Values, yield func(node) bool) error {
+// Nodes lists those that query selects until yield says false. T has the fields of a Node that the caller needs.
+func Nodes[T any](ctx context.Context, c Client, query url.Values, yield func(T) bool) error {
 	query.Set("limit", page)
 	for {
 		var list struct {
 			Metadata struct {
 				Continue string `json:"continue"`
 			} `json:"metadata"`
-			Items []node `json:"items"`
+			Items []T `json:"items"`
 		}
 		if err := c.ask(ctx, kubeclient.Request{Method: http.MethodGet, Path: "/api/v1/nodes", Query: query}, &list); err != nil {
 			return fmt.Errorf("list nodes: %w", err)

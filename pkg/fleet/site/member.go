@@ -1,0 +1,145 @@
+package site
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/fleet"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/machine/hardware"
+	"github.com/cairn-os/cairn/pkg/machine/inspect"
+	"github.com/cairn-os/cairn/pkg/problem"
+	"github.com/cairn-os/cairn/pkg/upgrade/ownnode"
+	"github.com/cairn-os/cairn/pkg/upgrade/release"
+)
+
+const (
+	// maxAnnotation bounds what a machine writes into its Node, in bytes.
+	maxAnnotation = 4 << 10
+	// annotationAge is when a machine sends an unchanged annotation again, because its Node may be a new one. The store writes nothing then.
+	annotationAge = time.Hour
+	// firstRetry is the first pause after a failure, which is normal while the machine boots.
+	firstRetry = 2 * time.Second
+)
+
+// MemberOptions configure a Member. All are required.
+type MemberOptions struct {
+	Fleet   config.Fleet
+	Server  bool
+	KeyFile string // the cluster's EncryptionConfiguration; only a server reads it
+	Node    ownnode.Client
+	Paths   inspect.Paths
+	Log     *slog.Logger
+}
+
+// Member is a server or an agent of a site. Each tells its Node what the hub wants to know of it, and a server keeps a link to the hub.
+type Member struct {
+	o       MemberOptions
+	site    atomic.Pointer[Site]  // nil until the server has its key
+	failure atomic.Pointer[error] // why it has none
+}
+
+// NewMember returns a Member that does nothing until Run.
+func NewMember(o MemberOptions) *Member { return &Member{o: o} }
+
+// Run works until ctx ends.
+func (m *Member) Run(ctx context.Context) {
+	role := config.RoleAgent
+	if m.o.Server {
+		role = config.RoleServer
+	}
+	c := &collector{own: newOwn(m.o.Paths.Root, m.o.Node.Name, role), inspector: inspect.New(m.o.Paths).Routine(), api: m.o.Node}
+	var running sync.WaitGroup
+	defer running.Wait()
+	if m.o.Server {
+		running.Go(func() { m.link(ctx, c.site) })
+	}
+	m.annotate(ctx, c)
+}
+
+// Hub returns the state of the link, or nil on an agent.
+func (m *Member) Hub() *status.Hub {
+	if !m.o.Server {
+		return nil
+	}
+	if s := m.site.Load(); s != nil {
+		return new(s.Hub())
+	}
+	if err := m.failure.Load(); err != nil && !errors.Is(*err, fs.ErrNotExist) {
+		return &status.Hub{URL: m.o.Fleet.URL, State: status.HubUnreachable, Error: (*err).Error()}
+	}
+	return &status.Hub{URL: m.o.Fleet.URL, State: status.HubConnecting}
+}
+
+// link waits until the server has its cluster's key, and keeps the link until ctx ends.
+func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Report) {
+	root := m.o.Paths.Root
+	info, _ := release.Load(filepath.Join(root, release.Path))    // a Hello does without the version
+	_ = retry.Until(ctx, firstRetry, 5*firstRetry, func() error { // it ends only with ctx
+		key, err := fleet.LoadKey(m.o.KeyFile, fleet.AsSite)
+		if err != nil {
+			return err
+		}
+		s, err := New(Options{
+			Key: key, URL: m.o.Fleet.URL, Token: m.o.Fleet.Token, Report: report, Proxy: http.ProxyFromEnvironment,
+			Node: m.o.Node.Name, Serial: hardware.Read(root).Serial, Version: info.Version, Log: m.o.Log.With("to", "hub"),
+		})
+		if err != nil {
+			return err
+		}
+		m.site.Store(s)
+		s.Run(ctx)
+		return nil
+	}, func(err error, _ time.Duration) { m.failure.Store(&err) })
+}
+
+// annotate keeps the machine's report in its Node until ctx ends. Each change is a write to the servers' flash, so it has the pace of
+// the link.
+func (m *Member) annotate(ctx context.Context, c *collector) {
+	var (
+		pace    pacer
+		text    []byte
+		written time.Time // zero while the Node lacks text
+		failing bool
+	)
+	// The pauses grow, so that a machine that has just booted is known soon.
+	for pause := firstRetry; retry.Pause(ctx, pause) == nil; pause = min(2*pause, fleet.ReportInterval) {
+		r, st := c.machine(ctx)
+		if st.Node == nil || !st.Node.Ready { // a boot has warnings that pass, and perhaps no API server
+			continue
+		}
+		if r = forNode(r); pace.admit(r, time.Now()) {
+			text, _ = json.Marshal(r) // it is tidy
+			written = time.Time{}
+		}
+		if time.Since(written) < annotationAge {
+			continue
+		}
+		err := m.o.Node.Annotate(ctx, map[string]string{status.ReportAnnotation: string(text)})
+		if err == nil {
+			written = time.Now()
+		} else if !failing && ctx.Err() == nil {
+			m.o.Log.Warn("the servers do not know this machine's report for the hub; trying again", "error", err)
+		}
+		failing = err != nil
+	}
+}
+
+// forNode returns the part of a machine's own report that its Node lacks. Package verdictwatch puts the errors there.
+func forNode(r fleet.Report) fleet.Report {
+	m := r.Machines[0]
+	m.Ready, m.Address, m.Architecture = false, "", ""
+	warnings := slices.DeleteFunc(slices.Clone(r.Problems), func(p fleet.Problem) bool { return p.Severity != problem.Warning })
+	return fit(fleet.Report{Machines: []fleet.Machine{m}, Problems: warnings[:min(len(warnings), status.MaxReported)]}, maxAnnotation)
+}
