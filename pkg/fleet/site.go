@@ -45,6 +45,8 @@ const (
 // SiteStatus is what the hub writes. That of an offline site keeps its last report.
 type SiteStatus struct {
 	State State `json:"state,omitempty"`
+	// Key is the key that this status is about. It records which Site had a key first.
+	Key Fingerprint `json:"key,omitempty"`
 	// Since is when the site came online, or when it went offline.
 	Since time.Time `json:"since,omitzero"`
 	// Problem is the code of the first problem, Versions are those of the machines, joined by commas, and LastBackup is the newest of a

@@ -101,6 +101,7 @@ func (m *machine) loadFirewall(ctx context.Context) error {
 	if m.config.Cairn.Netboot.Enabled { // nodes may wait for their addresses from this one
 		rules.Open = slices.Concat(rules.Open, firewall.Netboot())
 	}
+	rules.Open = slices.Concat(rules.Open, firewall.Hub(m.config.Cairn.Hub.Port))
 	if member, err := membership.Load(membership.Path); err == nil {
 		rules.Services = member.Settings.ServiceCIDRs
 	}

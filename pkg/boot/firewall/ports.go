@@ -83,6 +83,14 @@ func Netboot() []string {
 	return []string{fmt.Sprint("udp/", DHCPPort), fmt.Sprint("udp/", TFTPPort), fmt.Sprint("udp/", PXEPort), fmt.Sprint("tcp/", NetbootPort)}
 }
 
+// Hub returns what a server with that cairn.hub.port opens, as PROTOCOL/PORT.
+func Hub(port int) []string {
+	if port == 0 {
+		return nil
+	}
+	return []string{fmt.Sprint("tcp/", port)}
+}
+
 // Set returns the ports as a set of nftables.
 func Set(ports []Port) string {
 	var all []string

@@ -82,7 +82,7 @@ func (l *Links) Handler(identify func(*http.Request) (node string, ok bool)) htt
 			return
 		}
 		defer conn.Close()
-		client, err := reverse(conn, linkServerPing)
+		client, err := Reverse(conn, http2Config(linkServerPing))
 		if err != nil {
 			l.log.Warn("management connection failed", "node", node, "remote", r.RemoteAddr, "error", err)
 			return

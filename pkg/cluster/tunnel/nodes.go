@@ -60,7 +60,7 @@ func admit(w http.ResponseWriter, r *http.Request, identify func(*http.Request) 
 		http.Error(w, "ask for a tunnel by GET", http.StatusMethodNotAllowed)
 		return "", false
 	}
-	if r.Header.Get("Upgrade") != upgrade || r.ProtoMajor != 1 {
+	if !Asks(r) {
 		w.Header().Set("Upgrade", upgrade)
 		http.Error(w, "a tunnel needs HTTP/1.1 and Upgrade: "+upgrade, http.StatusUpgradeRequired)
 		return "", false
@@ -87,8 +87,13 @@ func parseAddresses(text string) (all []netip.Addr, err error) {
 	return all, nil
 }
 
-// reverse answers the request for a tunnel or a link, and uses its connection as a client of HTTP/2.
-func reverse(conn net.Conn, ping time.Duration) (*http.ClientConn, error) {
+// Asks reports whether r asks to change roles on its connection.
+func Asks(r *http.Request) bool {
+	return r.Method == http.MethodGet && r.Header.Get("Upgrade") == upgrade && r.ProtoMajor == 1
+}
+
+// Reverse answers the request for a tunnel or a link, and uses its connection as a client of HTTP/2.
+func Reverse(conn net.Conn, config *http.HTTP2Config) (*http.ClientConn, error) {
 	if err := conn.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, err
 	}
@@ -97,7 +102,8 @@ func reverse(conn net.Conn, ping time.Duration) (*http.ClientConn, error) {
 	}
 	transport := &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil },
-		Protocols:   http2Only(), HTTP2: http2Config(ping),
+		Protocols:   http2Only(), HTTP2: config,
+		MaxResponseHeaderBytes: 64 << 10, DisableCompression: true, // the other end may be hostile
 	}
 	client, err := transport.NewClientConn(context.Background(), "http", "node:80")
 	if err != nil {
@@ -125,7 +131,7 @@ func (s *Server) accept(conn net.Conn, t *tunnel) (err error) {
 	if s.o.Heard != nil {
 		conn = heardConn{conn, func() { s.o.Heard(t.node) }}
 	}
-	if t.client, err = reverse(conn, s.o.ping); err != nil {
+	if t.client, err = Reverse(conn, http2Config(s.o.ping)); err != nil {
 		return err
 	}
 	if !s.add(t) {

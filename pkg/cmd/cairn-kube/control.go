@@ -39,7 +39,8 @@ func (d *daemon) controlOptions(m *membership.Membership) (control.Options, erro
 	o.Life, o.ClockFloor = c.Life(), d.floor
 	o.Arguments = control.Arguments{APIServer: c.KubeAPIServerArgs, ControllerManager: c.KubeControllerManagerArgs, Scheduler: c.KubeSchedulerArgs}
 	o.CIS = c.Profile == config.ProfileCIS
-	o.Audit = c.Audit || o.CIS
+	o.HubPort = d.cfg.Cairn.Hub.Port
+	o.Audit = c.Audit || o.CIS || o.HubPort != 0
 	o.PodSecurity = cmp.Or(c.PodSecurity, o.PodSecurity)
 	store := d.cfg.Cairn.Datastore
 	if store.Kind() != config.Own {

@@ -35,6 +35,8 @@ func (d *daemon) nodeOptions(m *membership.Membership) node.Options {
 	if cfg.Cairn.Netboot.Enabled {
 		o.Firewall.Open = slices.Concat(o.Firewall.Open, firewall.Netboot())
 	}
+	o.HubPort = cfg.Cairn.Hub.Port
+	o.Firewall.Open = slices.Concat(o.Firewall.Open, firewall.Hub(o.HubPort))
 	o.Inherited, _ = cfg.Inherited().Marshal() // without it a successor gets only name and role
 	if m.Role == membership.Agent {
 		o.TLSDir = layout.AgentTLSDir

@@ -86,7 +86,11 @@ func (p *plane) createServer(ctx context.Context, config *apiserver.Config) (*ag
 	aggregator := config.Aggregator.GenericConfig
 	chain := aggregator.BuildHandlerChainFunc
 	aggregator.BuildHandlerChainFunc = func(api http.Handler, c *genericapiserver.Config) http.Handler {
-		return p.front.wrap(chain(p.relay.Wrap(withOpenAPI(api), c.Authorization.Authorizer), c))
+		api = p.relay.Wrap(withOpenAPI(api), c.Authorization.Authorizer)
+		if p.hub != nil {
+			api = p.hub.Wrap(api, c.Authorization.Authorizer)
+		}
+		return p.front.wrap(chain(api, c))
 	}
 	completed, err := config.Complete()
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"k8s.io/client-go/transport"
 
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
+	"github.com/cairn-os/cairn/pkg/fleet"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -33,6 +34,11 @@ rules:
   resources:
   - group: authentication.k8s.io
   - group: authorization.k8s.io
+- level: None
+  users: ["` + pki.ControlUser + `"]
+  resources:
+  - group: ` + fleet.Group + `
+    resources: [sites/status]
 - level: Metadata
   resources:
   - group: ""

@@ -53,6 +53,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/control/lockout"
 	"github.com/cairn-os/cairn/pkg/kube/control/machines"
 	"github.com/cairn-os/cairn/pkg/kube/control/relay"
+	"github.com/cairn-os/cairn/pkg/kube/hub"
 	"github.com/cairn-os/cairn/pkg/upgrade/migrate/objects"
 )
 
@@ -133,6 +134,7 @@ type plane struct {
 	clocks         *clocks
 	tunnels        *tunnel.Server // nil: there are none
 	relay          *relay.Relay
+	hub            *hub.Hub // nil: this server is none
 	nodes          *nodeBook
 	presence       *presence.Monitor
 	revocations    *revocations
@@ -231,7 +233,7 @@ func newPlane(ctx context.Context, log *slog.Logger, o Options) (*plane, error) 
 	}
 	p.relay = &relay.Relay{Links: tunnel.NewLinks(log), Nodes: p.nodes.names}
 	p.front.links = p.relay.Links.Handler(p.front.identify)
-	return p, p.makeTunnels()
+	return p, errors.Join(p.makeTunnels(), p.makeHub())
 }
 
 // kubeconfigRevoked saves the revocation of a kubeconfig, and ends what that has open.
@@ -326,6 +328,9 @@ func (p *plane) startClients(ctx context.Context) {
 	}
 	if o.Images != nil {
 		all = append(all, component{"image cache", func(ctx context.Context) error { return o.Images.Run(ctx, p.client) }})
+	}
+	if p.hub != nil {
+		all = append(all, component{"hub", p.runHub})
 	}
 	if o.AdminSocket != "" {
 		all = append(all, component{"operator", p.operator().serve})

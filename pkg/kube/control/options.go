@@ -64,6 +64,8 @@ type Options struct {
 	Kubernetes string // the version that runs: v1.36.4
 	Trial      Trial  // zero: this release is not on trial
 
+	HubPort int // on which this server is a hub; 0: it is none
+
 	Founding    *Founding      // nil on a server that joined
 	Tunnels     bool           // the apiserver reaches nodes and pods through connections that the nodes open
 	Controllers []Controller   // Cairn's own, beside those of Kubernetes

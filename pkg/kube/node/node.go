@@ -63,6 +63,7 @@ type Options struct {
 	Record offline.Keep // what the disk keeps for a start without a server
 
 	Firewall  config.Firewall
+	HubPort   int    // no Service or pod gets it; 0: this machine is no hub
 	Inherited []byte // see declared.Declaration
 
 	TLSDir       string // see pki and nodecert
@@ -262,7 +263,7 @@ func serverReady(b *balancer.Balancer) bool {
 }
 
 func (n *node) runServiceNetwork(ctx context.Context) error {
-	return servicenet.Run(ctx, servicenet.Options{Client: n.network, Addresses: n.addresses, Networks: n.Settings.ServiceCIDRs, Log: n.log})
+	return servicenet.Run(ctx, servicenet.Options{Client: n.network, Addresses: n.addresses, Networks: n.Settings.ServiceCIDRs, HubPort: n.HubPort, Log: n.log})
 }
 
 func (n *node) podNetwork() podnet.Options {

@@ -36,6 +36,26 @@ const frame = `table inet ` + table + ` {
 }
 `
 
+// kept adds to the table. The first chain that chooses an address for a connection wins. This one comes before those of kube-proxy and of
+// host ports, and keeps the address.
+const kept = `table inet ` + table + ` {
+	chain kept {
+		meta nfproto ipv4 tcp dport %[1]d fib daddr type local dnat ip to ip daddr
+		meta nfproto ipv6 tcp dport %[1]d fib daddr type local dnat ip6 to ip6 daddr
+	}
+	chain kept-incoming { type nat hook prerouting priority -102; jump kept; }
+	chain kept-outgoing { type nat hook output priority -102; jump kept; }
+}
+`
+
+// keepPort returns the script that leaves a TCP port to the machine itself, on all of its addresses. It is empty for port 0.
+func keepPort(port int) string {
+	if port == 0 {
+		return ""
+	}
+	return fmt.Sprintf(kept, port)
+}
+
 // rules returns the script that replaces the table.
 func rules(own []netip.Addr, services []*corev1.Service) string {
 	var rewrite, restore strings.Builder

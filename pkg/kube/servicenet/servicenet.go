@@ -44,6 +44,7 @@ type Options struct {
 	Client    kubernetes.Interface
 	Addresses []netip.Addr   // the node's own, one of each family
 	Networks  []netip.Prefix // of ClusterIPs
+	HubPort   int            // a TCP port that no Service or pod gets on this machine, or 0
 	Log       *slog.Logger
 }
 
@@ -61,7 +62,7 @@ func Run(ctx context.Context, o Options) error {
 	for pause := time.Duration(0); changed.Wait(ctx, pause); {
 		all := changes.List[corev1.Service](services)
 		err := o.route()
-		if text := rules(o.Addresses, all); text != loaded {
+		if text := rules(o.Addresses, all) + keepPort(o.HubPort); text != loaded {
 			loadErr := load(ctx, text)
 			if err = errors.Join(err, loadErr); loadErr == nil {
 				loaded = text

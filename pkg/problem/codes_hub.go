@@ -1,0 +1,13 @@
+package problem
+
+// Problems of a hub.
+var (
+	HubNotServing = define("HubNotServing", Error, Addons, "The server has cairn.hub.port, and accepts no sites.", controlRetries)
+	SecondHub     = define("SecondHub", Warning, Addons, "Two servers of the cluster have cairn.hub.port. Only one is the hub.",
+		"Remove cairn.hub from all servers but one. If the other server is gone, this one takes over within two minutes.")
+	SitesNotWritten = define("SitesNotWritten", Error, Addons, "The hub cannot store what sites report, so kubectl shows older states.", controlRetries)
+	SitesWaiting    = define("SitesWaiting", Notice, Addons, "New sites wait at this hub for their approval.",
+		"`cairnctl fleet waiting` lists them. Approve those whose code you have read from their screen.")
+	SiteConflict = define("SiteConflict", Error, Addons, "A Site has the name or the key that another Site had first. The hub ignores it.",
+		"Delete this Site. To move a site to another namespace, delete its Site before you create the new one.")
+)
