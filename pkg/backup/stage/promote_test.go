@@ -282,3 +282,19 @@ func TestNewest(t *testing.T) {
 		}
 	}
 }
+
+func TestHubAndFleetOutliveTheirServer(t *testing.T) {
+	token := "K10" + strings.Repeat("5f", 32) + "::a:" + strings.Repeat("x", 32)
+	b := &backup.Reader{Header: backup.Header{Node: "office"}, Config: []byte("cairn: {hub: {port: 8443}, fleet: {url: 'https://hub', token: '" + token + "'}}")}
+	promoted, err := promoteConfig(b, []config.Source{{Name: "seed", Data: []byte("cairn: {server_url: 'https://10.0.0.2:6443', token: a}")}}, false)
+	restored, err2 := Config(b, nil)
+	if err != nil || err2 != nil {
+		t.Fatal(err, err2)
+	}
+	for _, text := range [][]byte{promoted.settings, restored} {
+		c, err := config.Parse("new", text)
+		if err != nil || c.Cairn.Hub.Port != 8443 || c.Cairn.Fleet != (config.Fleet{URL: "https://hub", Token: token}) {
+			t.Errorf("the new server lacks the hub or the fleet: %v\n%s", err, text)
+		}
+	}
+}
