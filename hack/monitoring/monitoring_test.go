@@ -41,6 +41,8 @@ const (
 	day   = 24 * 60
 	tillA = `shop="a", node="till"`
 	tillB = `shop="b", node="till"`
+	siteA = `site="a", site_namespace="north"`
+	siteB = `site="b", site_namespace="north"`
 )
 
 var alertCases = []alertCase{
@@ -151,6 +153,24 @@ var alertCases = []alertCase{
 		`cairn_time_seconds{` + tillA + `}`: "-31+60x20 1260",
 		`cairn_time_seconds{` + tillB + `}`: "29+60x14 _ _ _ 1109+60x3", // a sample that is some minutes old has an old time
 	}, 15, 21, `severity="warning", ` + tillA},
+
+	{"CairnHubDown", series{`up{job="cairn-hub"}`: "1 0x8 1 0x19 1"}, 21, 31, `severity="critical", job="cairn-hub"`},
+	{"CairnSiteOffline", series{
+		`cairn_site_online{` + siteA + `}`: "1 0x19 1",
+		`cairn_site_online{` + siteB + `}`: "1 0x13 1x6",
+	}, 16, 21, `severity="critical", ` + siteA},
+	{"CairnSiteUnhealthy", series{
+		`cairn_site_problem{code="BackupFailed", severity="error", ` + siteA + `}`:  "_ 1x9 stale", // one error follows another
+		`cairn_site_problem{code="StoreAtQuota", severity="error", ` + siteA + `}`:  "_x11 1x9 stale",
+		`cairn_site_problem{code="DiskWornOut", severity="warning", ` + siteB + `}`: "1x21",
+	}, 16, 21, `severity="warning", ` + siteA},
+	{"CairnSiteBackupTooOld", series{ // two days are 172800 s
+		`cairn_site_last_backup_seconds{` + siteA + `}`: "-172800x70 4200",
+		`cairn_site_online{` + siteA + `}`:              "1x71",
+		`cairn_site_last_backup_seconds{` + siteB + `}`: "-172800x71",
+		`cairn_site_online{` + siteB + `}`:              "1x30 0x5 1x34",
+	}, 61, 71, `severity="warning", ` + siteA},
+	{"CairnSitesWaiting", series{`cairn_hub_waiting_sites`: "1x29 0 1x30 2x38 0"}, 91, 101, `severity="warning"`},
 }
 
 // test returns c in the format of "promtool test rules".

@@ -247,7 +247,9 @@ func (s watchedShop) testNames(t *testing.T) {
 		t.Errorf("the dashboard lacks the panels %v", counts)
 	}
 	for _, name := range monitoring.Metrics(expressions) {
-		s.seesThat(t, name, some)
+		if ofHub := strings.HasPrefix(name, "cairn_site_") || strings.HasPrefix(name, "cairn_hub_"); !ofHub {
+			s.seesThat(t, name, some)
+		}
 	}
 }
 

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apiserver/pkg/endpoints/request"
 
 	"github.com/cairn-os/cairn/pkg/fleet"
+	"github.com/cairn-os/cairn/pkg/fleet/metrics"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
@@ -29,11 +30,16 @@ func (h *Hub) Wrap(next http.Handler, rights authorizer.UnconditionalAuthorizer)
 	handle := func(pattern string, answer func(caller, *http.Request) (any, error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			value, err := h.answer(r, rights, answer)
+			if own, ok := value.(http.Handler); ok && err == nil { // it is no JSON
+				own.ServeHTTP(w, r)
+				return
+			}
 			respond(w, value, err)
 		})
 	}
-	handle("GET "+fleet.SummariesPath, h.serveSummaries)
+	handle("GET "+fleet.SummariesPath, func(c caller, r *http.Request) (any, error) { return h.summaries(c, r) })
 	handle("GET "+fleet.ApplicantsPath, func(caller, *http.Request) (any, error) { return fleet.ApplicantList{Applicants: h.Applicants()}, nil })
+	handle("GET "+metrics.Path, h.serveMetrics)
 	handle("POST "+fleet.ApprovalsPath, h.serveApproval)
 	handle("GET "+fleet.TokensPath, func(c caller, _ *http.Request) (any, error) { return h.listTokens(c), nil })
 	handle("POST "+fleet.TokensPath, h.serveToken)
@@ -101,10 +107,10 @@ func (c caller) lister() func(namespace string) bool {
 	}
 }
 
-func (h *Hub) serveSummaries(c caller, r *http.Request) (any, error) {
+func (h *Hub) summaries(c caller, r *http.Request) (fleet.SummaryList, error) {
 	selector, err := labels.Parse(r.URL.Query().Get("labelSelector"))
 	if err != nil {
-		return nil, refuse(http.StatusBadRequest, "the label selector: %v", err)
+		return fleet.SummaryList{}, refuse(http.StatusBadRequest, "the label selector: %v", err)
 	}
 	visible := c.lister()
 	all := slices.DeleteFunc(h.Sites(), func(s fleet.Site) bool {
@@ -121,6 +127,12 @@ func (h *Hub) serveSummaries(c caller, r *http.Request) (any, error) {
 		report.Machines, report.Problems = nil, codes
 	}
 	return fleet.SummaryList{Sites: all}, nil
+}
+
+// serveMetrics has the sites of the summaries, so a region's Prometheus sees only that region.
+func (h *Hub) serveMetrics(c caller, r *http.Request) (any, error) {
+	list, err := h.summaries(c, r)
+	return metrics.Fleet{Sites: list.Sites, Waiting: len(h.Applicants())}, err
 }
 
 func (h *Hub) serveApproval(c caller, r *http.Request) (any, error) {

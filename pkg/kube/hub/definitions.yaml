@@ -82,6 +82,13 @@ rules:
 - {apiGroups: [hub.cairn-os.io], resources: [approvals], verbs: [create]}
 - {apiGroups: [hub.cairn-os.io], resources: [tokens], verbs: [list, create, delete]}
 ---
+# Its holder gets the metrics of the Sites that it may list, and the number of sites that wait.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "cairn:fleet-metrics"}
+rules:
+- {apiGroups: [hub.cairn-os.io], resources: [metrics], verbs: [list]}
+---
 # Everybody may ask for summaries, and gets those of the Sites that they may list.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

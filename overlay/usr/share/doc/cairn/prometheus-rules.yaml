@@ -233,3 +233,63 @@ groups:
         The clock of {{ $labels.node }} differs by
         {{ $value | humanizeDuration }} from that of the Prometheus that scrapes
         it. See the line Clock of `cairnctl status` on both machines.
+
+# These need the metrics of a hub, with the label job="cairn-hub". Without a hub
+# they never fire.
+- name: cairn-hub
+  rules:
+
+  - alert: CairnHubDown
+    expr: max by (job) (up{job="cairn-hub"}) == 0
+    for: 10m
+    labels: {severity: critical}
+    annotations:
+      summary: The hub gives no metrics.
+      description: >-
+        No alert about a site can fire. The shops keep running. Run
+        `cairnctl status` on the hub, and check Prometheus's login.
+
+  - alert: CairnSiteOffline
+    expr: max by (site, site_namespace) (cairn_site_online) == 0
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: A site is not connected to the hub.
+      description: >-
+        No server of {{ $labels.site }} has reached the hub for 15 minutes.
+        Check its power and its uplink. `cairnctl status` in the shop says why.
+
+  - alert: CairnSiteUnhealthy
+    expr: max by (site, site_namespace) (cairn_site_problem{severity="error"})
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: A site reports an error.
+      description: >-
+        `cairnctl fleet status {{ $labels.site }}` says what is wrong and what
+        to do.
+
+  # An offline site cannot tell of its backups.
+  - alert: CairnSiteBackupTooOld
+    expr: |
+      max by (site, site_namespace) (
+        time() - cairn_site_last_backup_seconds > 2 * 86400
+        and cairn_site_online == 1
+      )
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: A site has no recent backup.
+      description: >-
+        No backup has left a server of {{ $labels.site }} in the last two days.
+        See `cairnctl fleet status {{ $labels.site }}`.
+
+  - alert: CairnSitesWaiting
+    expr: max(cairn_hub_waiting_sites) > 0
+    for: 1h
+    labels: {severity: warning}
+    annotations:
+      summary: Sites wait for their approval.
+      description: >-
+        See `cairnctl fleet waiting`. Approve those that are yours. If a
+        stranger waits, revoke the token.
