@@ -180,7 +180,7 @@ var notFormats = map[string]string{
 		pkg/backup.Contents pkg/backup.Summary pkg/backup.Verified pkg/backup/recovery.* pkg/backup/schedule.failure pkg/backup/stage.Result pkg/backup/target.File
 		pkg/boot/drivers.Loss pkg/boot/firmware.Card pkg/boot/initctl.* pkg/boot/install.Disk pkg/boot/status.*
 		pkg/cluster/volumes.Answer pkg/cluster/volumes.Directory pkg/cluster/volumes.Disk pkg/cluster/volumes.Loss pkg/cluster/volumes.Request pkg/cluster/volumes.Used
-		pkg/cmd/cairnctl.* pkg/linux/childerror.Error
+		pkg/cmd/cairnctl.* pkg/fleet/overview.* pkg/linux/childerror.Error
 		pkg/config.Recipients pkg/config.Setting.MarshalJSON pkg/config/change.Plan pkg/kube/controlapi.* pkg/linux/loadavg.Load pkg/linux/socketapi.*
 		pkg/machine/machineapi.* pkg/store/snapshot.File pkg/store/snapshot.Info pkg/store/snapshot.KeeperStatus pkg/store/snapshot.Restored
 		pkg/upgrade.*Plan pkg/upgrade.Progress pkg/upgrade.Request pkg/upgrade.Status
