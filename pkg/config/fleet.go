@@ -18,8 +18,10 @@ type Hub struct {
 type Fleet struct {
 	// URL is that of the hub, without a path. Example: https://hub.example.com:8443
 	URL string `yaml:"url,omitempty" check:"hubURL"`
-	// Token pins the hub's key, and lets a new site wait for its approval. The hub makes it.
-	// Example: K105f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b::q7w2ke:mq5sltb4vnc2kr7pxw2mq5sltb4vnc2k
+	// Token pins the hub's key, and lets a new site wait for its approval. `cairnctl fleet token create` prints it on the hub.
+	// Example:
+	//	"K105f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b5f1c9a0b\
+	//	::q7w2ke:mq5sltb4vnc2kr7pxw2mq5sltb4vnc2k"
 	Token string `yaml:"token,omitempty" check:"hubToken" secret:""`
 	// Allow is the most that the hub's users may do here: view, operate or admin. Default: operate. Example: view
 	Allow Allowance `yaml:"allow,omitempty" check:"allowance"`
@@ -70,7 +72,7 @@ func (m *merger) checkFleet(c *Config) {
 	}
 	switch f := c.Cairn.Fleet; {
 	case f.URL != "" && f.Token == "":
-		m.lacks("needs cairn.fleet.token as well, which the hub makes", "cairn", "fleet", "url")
+		m.lacks("needs cairn.fleet.token as well; `cairnctl fleet token create` prints one on the hub", "cairn", "fleet", "url")
 	case f.URL == "" && f != Fleet{}:
 		m.lacks("needs cairn.fleet.url as well, the https://HOST of the hub", "cairn", "fleet")
 	}
