@@ -85,6 +85,8 @@ var formats = []format{
 		{"applicants", "pkg/fleet", "ApplicantList"},
 		{"approval", "pkg/fleet", "Approval"},
 		{"tokens", "pkg/fleet", "TokenList"},
+		{"crd", "pkg/kube/hub", "definitions.yaml"},
+		{"token", "pkg/kube/hub", "tokenType tokenPrefix tokenField tokenAnnotation storedToken"},
 	}},
 	{name: "offline", version: "pkg/kube/offline.recordVersion", parts: []part{{"record", "pkg/kube/offline", "FileName record optOut"}}},
 	{name: "images", version: "pkg/kube/imagecache.Path", parts: []part{

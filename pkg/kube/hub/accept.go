@@ -68,17 +68,16 @@ func (h *Hub) accept(ctx context.Context, l net.Listener, running *sync.WaitGrou
 			continue
 		}
 		running.Go(func() {
-			defer conn.Close()
 			ctx, end := context.WithCancelCause(ctx)
-			defer end(nil)
 			context.AfterFunc(ctx, func() { conn.Close() })
 			k, err := h.handshake(ctx, conn, end)
 			open.end(from)
 			if err != nil {
 				h.log.Debug("no link", "remote", conn.RemoteAddr(), "error", err)
+				end(err)
 				return
 			}
-			h.serveLink(ctx, k)
+			running.Go(func() { h.serveLink(ctx, k) }) // the handshake has made this goroutine's stack large
 		})
 	}
 }

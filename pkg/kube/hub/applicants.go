@@ -36,7 +36,7 @@ func (h *Hub) apply(k *link, now time.Time) error {
 		a = &applicant{source: sourceOf(k.address), links: links{}, Applicant: fleet.Applicant{
 			Code: k.key.Code(), Since: now.UTC(), Address: k.address.String(), Node: k.node, Serial: k.serial, Version: k.version,
 		}}
-		if err := h.roomFor(a.source); err != nil {
+		if err := h.checkCrowd(a.source); err != nil {
 			return err
 		}
 		h.applicants[k.key] = a
@@ -44,7 +44,7 @@ func (h *Hub) apply(k *link, now time.Time) error {
 	return a.links.add(k)
 }
 
-func (h *Hub) roomFor(source netip.Prefix) error {
+func (h *Hub) checkCrowd(source netip.Prefix) error {
 	if len(h.applicants) >= maxApplicants {
 		return refuse(http.StatusTooManyRequests, "%d sites wait at the hub already: approve them, or revoke their token", maxApplicants)
 	}

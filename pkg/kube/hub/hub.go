@@ -1,7 +1,8 @@
 // Package hub is the hub's end of package fleet. It accepts the links of sites, keeps their Sites, and serves the hub's own API.
 // Nothing that a site sends reaches Kubernetes, except its report, as the bounded status of its own Site.
 //
-//	serve, definitions   which server is the hub, and what it needs in the cluster
+//	serve, services      which server is the hub, and on which port
+//	definitions          what it needs in the cluster
 //	accept, link         a connection, from its handshake to its end
 //	sites, applicants    who has which key and name, and who waits
 //	report, status       from hostile text to a Site's status; writer stores that
@@ -67,6 +68,7 @@ type state struct {
 	byName     map[string]*site // without those that are refused
 	byKey      map[fleet.Fingerprint]*site
 	revision   string // the newest resourceVersion of a Site
+	room       int    // of each report, when shorten last looked
 	applicants map[fleet.Fingerprint]*applicant
 	tokens     map[string]storedToken // by ID
 	queue      workqueue.TypedRateLimitingInterface[siteID]
@@ -138,7 +140,7 @@ func (h *Hub) reset(own net.Addr) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.state = state{
-		began: time.Now(), sites: map[siteID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
+		began: time.Now(), room: fleet.MaxReport, sites: map[siteID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
 		applicants: map[fleet.Fingerprint]*applicant{}, tokens: map[string]storedToken{}, unwritten: map[siteID]error{},
 		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[siteID](time.Second, time.Minute)),
 	}
@@ -169,6 +171,7 @@ func (h *Hub) expire(now time.Time) (found problem.List) {
 			h.refresh(s, now)
 		}
 	}
+	h.shorten()
 	h.dismissApplicants(now)
 	if n := len(h.applicants); n > 0 {
 		found = append(found, problem.SitesWaiting.New("hub", "sites that wait for their approval: %d", n))

@@ -43,6 +43,7 @@ func (h *Hub) Serve(ctx context.Context, node string, port int) error {
 			elector.Run(ctx)
 		}
 	}()
+	go h.reportServices(ctx, port)
 	stop := func() {}
 	defer func() { stop() }()
 	late := time.After(requestLimit)

@@ -19,6 +19,27 @@ const (
 	maxVersions             = 4
 )
 
+// roomFor returns the room of each report among so many Sites. It changes in few steps, because each causes writes.
+func roomFor(sites int) int {
+	room := fleet.MaxReport
+	for room > leastReport && room*sites > allReports {
+		room /= 2
+	}
+	return room
+}
+
+// shorten cuts the reports that were stored while there were fewer Sites.
+func (h *Hub) shorten() {
+	room := roomFor(len(h.sites))
+	if room < h.room {
+		for _, s := range h.sites {
+			s.status.Report = fit(s.status.Report, room)
+			h.enqueue(s)
+		}
+	}
+	h.room = room
+}
+
 // heard is the last report of a server.
 type heard struct {
 	fleet.Report
@@ -79,7 +100,7 @@ func (h *Hub) refresh(s *site, now time.Time) {
 		if !online(s.status.State) {
 			since = cleanTime(now)
 		}
-		s.status = statusOf(merge(s.reporters(), s.reports), min(max(allReports/len(h.sites), leastReport), fleet.MaxReport))
+		s.status = statusOf(merge(s.reporters(), s.reports), roomFor(len(h.sites)))
 		s.status.Key, s.status.Since = s.stored.key, since
 	case s.overdue() && h.settled(now):
 		s.status.State, s.status.Since = fleet.Offline, cleanTime(cmp.Or(s.lost, h.began))

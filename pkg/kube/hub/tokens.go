@@ -27,7 +27,7 @@ import (
 
 // A token is a Secret of kube-system with a storedToken as JSON.
 const (
-	tokenType   = "cairn-os.io/fleet-token"
+	tokenType   = fleet.Group + "/token"
 	tokenPrefix = "cairn-fleet-token-"
 	tokenField  = "token"
 	// tokenAnnotation has the ID of the token that may give a Site its key. The write that sets the key removes it. So the token works
