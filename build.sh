@@ -17,7 +17,7 @@ usage() {
 	  cairnctl [ARGS] compile out/cairnctl for this machine, and run it
 	  run             build the image and boot it; see ./build.sh run --help
 	  test [SET]      run the tests that each change must pass, or the set long or release
-	  bench NAME      measure beside the peer: store, cluster, upgrade
+	  bench NAME      measure beside the peer: store, cluster, upgrade, fleet
 	Try:
 	  ./build.sh run --check     build, boot in QEMU, run a pod, fetch its page
 	  ./build.sh run --native    the same root tree in namespaces, at full speed

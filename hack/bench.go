@@ -11,6 +11,7 @@ import (
 
 	"github.com/cairn-os/cairn/hack/bench"
 	"github.com/cairn-os/cairn/hack/bench/clusterbench"
+	"github.com/cairn-os/cairn/hack/bench/fleetbench"
 	"github.com/cairn-os/cairn/hack/bench/storebench"
 	"github.com/cairn-os/cairn/hack/bench/upgradebench"
 	"github.com/cairn-os/cairn/hack/nodens"
@@ -32,7 +33,7 @@ func benchCommand() *cobra.Command {
 			return errors.New("what is to be measured? See ./build.sh bench --help")
 		},
 	}
-	cmd.AddCommand(benchStoreCommand(), benchClusterCommand(), benchUpgradeCommand())
+	cmd.AddCommand(benchStoreCommand(), benchClusterCommand(), benchUpgradeCommand(), benchFleetCommand())
 	return cmd
 }
 
@@ -228,4 +229,42 @@ func benchUpgradeCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&out, "out", "out/bench", "directory of the outputs")
 	return cmd
+}
+
+func benchFleetCommand() *cobra.Command {
+	var o fleetbench.Options
+	var out string
+	cmd := &cobra.Command{
+		Use:   "fleet",
+		Short: "Measure a hub with 1,000 and with 10,000 simulated sites: ten minutes (needs root)",
+		Long: "Measure a real hub in namespaces, with simulated sites that speak the real protocol: its memory, its idle processor time,\n" +
+			"cairnctl fleet status, and the time until all sites are back after its restart. Also a site's traffic and memory.",
+		Example: "  ./build.sh bench fleet\n  ./build.sh bench fleet --sites 1000 --idle-minutes 10",
+		Args:    cobra.NoArgs,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return benchFleet(cmd, o, out) },
+	}
+	cmd.Flags().IntSliceVar(&o.Sizes, "sites", []int{1000, 10000}, "the numbers of sites; each gets a new hub")
+	cmd.Flags().IntVar(&o.IdleMinutes, "idle-minutes", 2, "for how long the idle hub is watched")
+	cmd.Flags().StringVar(&out, "out", "out/bench", "directory of the outputs")
+	return cmd
+}
+
+func benchFleet(cmd *cobra.Command, o fleetbench.Options, out string) error {
+	ctx := cmd.Context()
+	if err := nodens.Available(); err != nil {
+		return err
+	}
+	b, err := image.New(ctx, image.Options{})
+	if err != nil {
+		return err
+	}
+	if o.Built, err = b.Image(ctx, false); err != nil {
+		return err
+	}
+	o.Dir = filepath.Join(out, "work")
+	report, err := fleetbench.Run(ctx, o)
+	if err != nil {
+		return err
+	}
+	return errors.Join(report.Print(cmd.OutOrStdout()), report.Write(filepath.Join(out, "fleet.json")))
 }
