@@ -25,8 +25,8 @@ func startHub(f *fleet, name, address string) *Native {
 	return hub
 }
 
-// shopServer is the server of a shop. All have the same address. more are further keys below cairn, on one line.
-func shopServer(name string, shop *Shop, hub *Native, token, more string) fleetSpec {
+// siteServer is the server of a shop. All have the same address. more are further keys below cairn, on one line.
+func siteServer(name string, shop *Shop, hub *Native, token, more string) fleetSpec {
 	return fleetSpec{name: name, address: "192.168.1.10", shop: shop,
 		config: fmt.Sprintf("cairn: {fleet: {url: 'https://%s', token: '%s'}, %s}", hub.o.Address.Addr(), token, more)}
 }
@@ -69,7 +69,7 @@ func TestNativeHub(t *testing.T) {
 	shop := openShop(t, "kiosk-router", "10.88.0.232", "")
 	f := newFleet(t)
 	hub := startHub(f, "head-office", "10.88.0.231")
-	spec := shopServer("kiosk", shop, hub, does(t, hub, "cairnctl fleet token create"), "")
+	spec := siteServer("kiosk", shop, hub, does(t, hub, "cairnctl fleet token create"), "")
 	spec.files = map[string][]byte{layout.ServerDir + "/manifests/prices.yaml.txt": []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: prices}}")}
 	server := f.mustStart(spec)
 
@@ -101,9 +101,9 @@ func TestNativeFleet(t *testing.T) {
 	f.useRoomyDisk()
 	hub := startHub(f, "headquarters", "10.88.0.233")
 	token, named := does(t, hub, "cairnctl fleet token create"), does(t, hub, "cairnctl fleet token create --name station --label region=south")
-	f.mustStart(shopServer("harbour", harbour, hub, token, ""))
-	f.mustStart(shopServer("mall", mall, hub, token, "environment: {HTTPS_PROXY: '"+ShopProxy+"', NO_PROXY: 192.168.1.0/24}"))
-	seller := f.mustStart(shopServer("station", station, hub, named, "agent_token: "+agentToken))
+	f.mustStart(siteServer("harbour", harbour, hub, token, ""))
+	f.mustStart(siteServer("mall", mall, hub, token, "environment: {HTTPS_PROXY: '"+ShopProxy+"', NO_PROXY: 192.168.1.0/24}"))
+	seller := f.mustStart(siteServer("station", station, hub, named, "agent_token: "+agentToken))
 	till := agent("station-till", "192.168.1.11", "https://192.168.1.10:6443")
 	till.shop = station
 	f.mustStart(till)
