@@ -23,6 +23,11 @@ import (
 
 const maxBody = 64 << 10
 
+var (
+	errNoUser   = refuse(http.StatusUnauthorized, "the request has no user")
+	errNotReady = refuse(http.StatusServiceUnavailable, "the hub is not running on this server yet: `cairnctl status` says why, if that lasts")
+)
+
 // Wrap serves the API of fleet.HubGroup, and passes all other requests on to next. It must be inside the API server's filters, which
 // authenticate, audit and authorize a request.
 func (h *Hub) Wrap(next http.Handler, rights authorizer.UnconditionalAuthorizer) http.Handler {
@@ -62,9 +67,9 @@ func (h *Hub) answer(r *http.Request, rights authorizer.UnconditionalAuthorizer,
 	who, ok := request.UserFrom(r.Context())
 	switch {
 	case !ok:
-		return nil, refuse(http.StatusUnauthorized, "the request has no user")
+		return nil, errNoUser
 	case !h.Ready():
-		return nil, refuse(http.StatusServiceUnavailable, "the hub is not running on this server yet: `cairnctl status` says why, if that lasts")
+		return nil, errNotReady
 	case r.URL.Query().Has("dryRun"):
 		return nil, refuse(http.StatusBadRequest, "the hub has no dry run")
 	}

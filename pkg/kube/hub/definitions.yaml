@@ -102,3 +102,28 @@ metadata: {name: "cairn:fleet-summaries"}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "cairn:fleet-summaries"}
 subjects:
 - {apiGroup: rbac.authorization.k8s.io, kind: Group, name: "system:authenticated"}
+---
+# These three give a level at the sites of a namespace, or at all. Kubernetes checks the request's verb, and the hub the level's.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "cairn:site-view"}
+rules:
+- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/exec], verbs: [get, create, view]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/proxy], verbs: [get, create, update, patch, delete, view]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "cairn:site-operate"}
+rules:
+- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/exec], verbs: [get, create, operate]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/proxy], verbs: [get, create, update, patch, delete, operate]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "cairn:site-admin"}
+rules:
+- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/exec], verbs: [get, create, admin]}
+- {apiGroups: [hub.cairn-os.io], resources: [sites/proxy], verbs: [get, create, update, patch, delete, admin]}

@@ -7,6 +7,7 @@
 //	sites, applicants    who has which key and name, and who waits
 //	report, status       from hostile text to a Site's status; writer stores that
 //	tokens, approve, api what people ask
+//	reach                who may reach a site, and at which level
 package hub
 
 import (

@@ -217,7 +217,13 @@ var ErrNoLink = errors.New("it is not connected to the hub")
 // RoundTrip sends a request over the link of a site's server, or returns ErrNoLink. An empty node is any server, and rather one whose
 // API server answers. The URL's scheme must be http, and its host may be any. The answer is hostile text.
 func (h *Hub) RoundTrip(site, node string, r *http.Request) (*http.Response, error) {
-	client := h.clientOf(site, node)
+	h.mu.Lock()
+	client := h.byName[site].clientOf(node)
+	h.mu.Unlock()
+	return send(client, r)
+}
+
+func send(client *http.ClientConn, r *http.Request) (*http.Response, error) {
 	if client == nil {
 		if r.Body != nil {
 			r.Body.Close()
@@ -227,10 +233,8 @@ func (h *Hub) RoundTrip(site, node string, r *http.Request) (*http.Response, err
 	return client.RoundTrip(r)
 }
 
-func (h *Hub) clientOf(name, node string) *http.ClientConn {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	s := h.byName[name]
+// clientOf returns nil if s is nil, or lacks that link. Hub.mu must be held.
+func (s *site) clientOf(node string) *http.ClientConn {
 	if s == nil {
 		return nil
 	}
