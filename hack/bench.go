@@ -236,7 +236,7 @@ func benchFleetCommand() *cobra.Command {
 	var out string
 	cmd := &cobra.Command{
 		Use:   "fleet",
-		Short: "Measure a hub with 1,000 and with 10,000 simulated sites: ten minutes (needs root)",
+		Short: "Measure a hub with 1,000 and with 10,000 simulated sites (needs root)",
 		Long: "Measure a real hub in namespaces, with simulated sites that speak the real protocol: its memory, its idle processor time,\n" +
 			"cairnctl fleet status, and the time until all sites are back after its restart. Also a site's traffic and memory.",
 		Example: "  ./build.sh bench fleet\n  ./build.sh bench fleet --sites 1000 --idle-minutes 10",
