@@ -70,7 +70,7 @@ var formats = []format{
 	{name: "split", version: "pkg/cluster/split.Path", parts: []part{{"answer", "pkg/cluster/split", "Path Answer"}}},
 	{name: "tunnel", version: "pkg/cluster/tunnel.Path", parts: []part{{"request", "pkg/cluster/tunnel", "*Path upgrade *Header"}}},
 	{name: "remote", version: "pkg/cluster/remote.NodesPath", parts: []part{
-		{"remote", "pkg/cluster/remote", "Group NodesPath Subresource ArgParameter *Header Level NodeList"},
+		{"remote", "pkg/cluster/remote", "Group NodesPath Subresource *Parameter *Header Level NodeList"},
 		{"frames", "pkg/cluster/remote", "Kind"},
 	}},
 	{name: "fleet", version: "pkg/fleet.LinkPath", note: "A hub and its sites differ in version for years.", parts: []part{

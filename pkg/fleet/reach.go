@@ -1,6 +1,10 @@
 package fleet
 
-import "path"
+import (
+	"path"
+
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
+)
 
 // A user reaches a site by a subresource of its Site in HubGroup. RBAC rules name it as sites/exec or sites/proxy, with the verb of the
 // request and the verb of a remote.Level. The API server ends a request for a subresource of any other name after a minute.
@@ -11,7 +15,7 @@ const (
 	Proxy = "proxy"
 
 	// NodeParameter names a machine in the query. Without it the hub chooses a server.
-	NodeParameter = "node"
+	NodeParameter = remote.NodeParameter
 	// ExecPath is Exec on a link. As in each request for a user, the hub names the caller in remote.UserHeader and remote.LevelHeader.
 	ExecPath = "/exec"
 

@@ -16,7 +16,6 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
 	"github.com/cairn-os/cairn/pkg/layout"
-	"github.com/cairn-os/cairn/pkg/linux/cgroup"
 	"github.com/cairn-os/cairn/pkg/machine/commands"
 )
 
@@ -31,22 +30,7 @@ type links struct {
 // run keeps the links until ctx ends.
 func (l *links) run(ctx context.Context) {
 	log := l.site.Log
-	runner := &commands.Runner{Program: layout.Cairnctl, SpoolDir: layout.TempDir, Log: log}
-	tree, err := cgroup.Open(cgroup.Root)
-	if err == nil {
-		runner.Group, err = tree.Create("remote")
-	}
-	if err != nil && !errors.Is(err, cgroup.ErrUnsupported) {
-		runner.Group = nil
-		log.Warn("remote commands have no cgroup, so they end with cairnd", "error", err)
-	}
-	// The links outlive ctx for a moment: a command may be the reason why cairnd stops.
-	linked, unlink := context.WithCancel(context.WithoutCancel(ctx))
-	defer unlink()
-	defer context.AfterFunc(ctx, func() {
-		runner.Stop()
-		unlink()
-	})()
+	runner, linked := commands.Start(ctx, log)
 	tunnel.RunLink(linked, tunnel.LinkOptions{Servers: l.servers, TLS: l.tls, Handler: runner, Report: l.report, Log: log})
 }
 

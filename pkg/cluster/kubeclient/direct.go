@@ -24,7 +24,7 @@ const dialTimeout = 3 * time.Second
 type Direct struct {
 	TLSDir string // has server-ca.crt and the User's certificate
 	User   string // "kubelet-client", or on a server "admin"
-	// Membership is the path of the machine's membership. The balancer keeps its list of servers beside it.
+	// Membership is the path of the machine's membership. The balancer keeps its list of servers beside it. Empty: only First.
 	Membership string
 	// First are the host:port of servers to try before those that the machine knows.
 	First []string
@@ -44,8 +44,11 @@ func (d Direct) Access() (Client, error) {
 }
 
 func (d Direct) dial(ctx context.Context, config *tls.Config) (net.Conn, error) {
-	known, err := KnownServers(d.Membership)
-	errs := []error{err}
+	var known []string
+	errs := make([]error, 1)
+	if d.Membership != "" {
+		known, errs[0] = KnownServers(d.Membership)
+	}
 	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: config}
 	for _, server := range slices.Concat(d.First, known) {
 		conn, err := dialer.DialContext(ctx, "tcp", server)

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"errors"
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -37,4 +38,17 @@ func Highest(granted func(Level) bool) Level {
 		}
 	}
 	return ""
+}
+
+// Lower returns the lower of two levels, or "" if one is not known.
+func Lower(a, b Level) Level {
+	return Highest(func(l Level) bool { return a.Includes(l) && b.Includes(l) })
+}
+
+// Input returns the standard input of c's command. Only admin has commands that read one, and no other level may fill the disk.
+func (c Caller) Input(r *http.Request) io.ReadCloser {
+	if c.Level != Admin {
+		return http.NoBody
+	}
+	return r.Body
 }

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -27,6 +28,8 @@ var (
 type Client struct {
 	HTTP   *http.Client // with the user's credentials
 	Server *url.URL
+	// Site is empty for the API server's own cluster. For a site of a hub it is the path of the Site's subresource exec.
+	Site string
 }
 
 // Command is a command line for a machine's cairnctl.
@@ -37,28 +40,27 @@ type Command struct {
 }
 
 // Nodes returns the names of the cluster's servers and agents.
-func (c Client) Nodes(ctx context.Context) ([]string, error) {
+func (c Client) Nodes(ctx context.Context) (NodeList, error) {
 	ctx, cancel := context.WithTimeout(ctx, silenceLimit)
 	defer cancel()
-	answer, err := c.request(ctx, http.MethodGet, c.Server.JoinPath(NodesPath), nil)
+	answer, err := c.request(ctx, http.MethodGet, c.Server.JoinPath(cmp.Or(c.Site, NodesPath)), nil)
 	if err != nil {
-		return nil, err
+		return NodeList{}, err
 	}
 	defer answer.Close()
-	var list NodeList
-	if err := json.NewDecoder(answer).Decode(&list); err != nil {
-		return nil, fmt.Errorf("read the list of machines: %w", err)
-	}
-	return list.Nodes, nil
+	return ReadNodes(answer)
 }
 
 // Run runs cmd on node and returns its exit code. An error wraps ErrUnreachable or ErrLost, or is the API server's refusal, or
-// comes from cmd's writers.
+// comes from cmd's writers. At a site an empty node is any server.
 func (c Client) Run(ctx context.Context, node string, cmd Command) (code int, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	to := c.Server.JoinPath(NodesPath, url.PathEscape(node), Subresource)
-	to.RawQuery = url.Values{ArgParameter: cmd.Args}.Encode()
+	to, query := c.Server.JoinPath(NodesPath, url.PathEscape(node), Subresource), url.Values{ArgParameter: cmd.Args}
+	if c.Site != "" {
+		to, query[NodeParameter] = c.Server.JoinPath(c.Site), []string{node}
+	}
+	to.RawQuery = query.Encode()
 	answer, err := c.request(ctx, http.MethodPost, to, cmd.Stdin)
 	if err != nil {
 		return 0, err
@@ -107,28 +109,40 @@ func (c Client) request(ctx context.Context, method string, to *url.URL, body io
 	}
 	if answer.StatusCode != http.StatusOK {
 		defer answer.Body.Close()
-		return nil, refusal(answer)
+		return nil, c.refusal(answer)
 	}
 	return answer.Body, nil
 }
 
-// refusal explains an answer that is no success. Its body is a Status of Kubernetes, unless a proxy has answered.
-func refusal(answer *http.Response) error {
-	body, _ := io.ReadAll(io.LimitReader(answer.Body, 16<<10)) // what arrives explains enough
+// readMessage returns the message of a Status of Kubernetes and true, or else the body as it is.
+func readMessage(body io.Reader, limit int64) (text string, isStatus bool) {
+	data, _ := io.ReadAll(io.LimitReader(body, limit)) // what arrives explains enough
 	var status struct{ Message string }
-	known := json.Unmarshal(body, &status) == nil && status.Message != ""
+	if json.Unmarshal(data, &status) == nil && status.Message != "" {
+		return status.Message, true
+	}
+	return string(data), false
+}
+
+// refusal explains an answer that is no success. Its body is a Status of Kubernetes, unless a proxy has answered.
+func (c Client) refusal(answer *http.Response) error {
+	text, known := readMessage(answer.Body, 16<<10)
 	if !known {
-		status.Message = strings.TrimSpace(answer.Status + ": " + string(body))
+		text = strings.TrimSpace(answer.Status + ": " + text)
+	}
+	role := Level.Role
+	if c.Site != "" {
+		role = Level.SiteRole
 	}
 	switch code := answer.StatusCode; {
 	case code == http.StatusUnauthorized:
-		return fmt.Errorf("the API server refuses the kubeconfig's credentials: %s", status.Message)
+		return fmt.Errorf("the API server refuses the kubeconfig's credentials: %s", text)
 	case code == http.StatusForbidden:
-		return fmt.Errorf("%s. An administrator must bind the ClusterRole %s, %s or %s to you", status.Message, View.Role(), Operate.Role(), Admin.Role())
+		return fmt.Errorf("%s. An administrator must bind the ClusterRole %s, %s or %s to you", text, role(View), role(Operate), role(Admin))
 	case code == http.StatusNotFound && !known:
 		return fmt.Errorf("the API server does not serve %s: check that the kubeconfig names a Cairn cluster", Group)
 	case code >= http.StatusInternalServerError:
-		return fmt.Errorf("%w: %s", ErrUnreachable, status.Message)
+		return fmt.Errorf("%w: %s", ErrUnreachable, text)
 	}
-	return errors.New(status.Message)
+	return errors.New(text)
 }

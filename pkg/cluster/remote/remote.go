@@ -7,6 +7,8 @@
 // authenticates it. The API server finds the caller's Level by RBAC, and the machine's own cairnctl decides whether that level
 // may run the command. So the workstation's version does not matter.
 //
+// "cairnctl --site" speaks the same protocol to a hub. Each server on the way is a Hop.
+//
 // The answer is a stream of frames: one byte for the Kind, two for the length (big-endian), and the data.
 package remote
 
@@ -27,6 +29,8 @@ const (
 	NodesPath = "/apis/" + Group + "/v1/" + Resource
 	// ArgParameter is in the query once for each argument.
 	ArgParameter = "arg"
+	// NodeParameter names the machine in the query of a request to a hub. Without it the hub chooses a server.
+	NodeParameter = "node"
 )
 
 // The API server names the caller to cairnd in headers, and cairnd to cairnctl in environment variables.
@@ -39,11 +43,6 @@ const (
 
 // HeartbeatInterval is how often a machine sends a Heartbeat while a command runs.
 const HeartbeatInterval = 3 * time.Second
-
-// NodeList is the answer at NodesPath.
-type NodeList struct {
-	Nodes []string `json:"nodes"`
-}
 
 // Level says how much a caller may do. It is also the RBAC verb that grants that much.
 type Level string
@@ -66,3 +65,6 @@ func (l Level) Includes(other Level) bool {
 
 // Role returns the name of the ClusterRole that grants l on all machines.
 func (l Level) Role() string { return fmt.Sprint("cairn:machine-", l) }
+
+// SiteRole returns the name of a hub's ClusterRole that grants l at sites.
+func (l Level) SiteRole() string { return fmt.Sprint("cairn:site-", l) }

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/cairn-os/cairn/pkg/cluster/remote"
+	"github.com/cairn-os/cairn/pkg/fleet"
 )
 
 // right lets a level below admin run a command. No argument or flag of it may name a file or a URL, and the command must not print
@@ -94,6 +95,7 @@ func levelOf(cmd *cobra.Command, args []string) remote.Level {
 // caller is somebody who runs this process by "cairnctl --node".
 type caller struct {
 	level remote.Level
+	ofHub bool
 	gone  context.Context // ends when nobody waits for the command any more
 }
 
@@ -109,7 +111,8 @@ func withCaller(ctx context.Context) context.Context {
 	_ = os.Unsetenv(remote.LevelVariable) // it cannot fail; what the command starts acts for the machine
 	signal.Ignore(syscall.SIGPIPE)
 	gone, _ := signal.NotifyContext(context.Background(), syscall.SIGHUP) // for the life of the process
-	return context.WithValue(ctx, callerKey{}, &caller{level: remote.Level(level), gone: gone})
+	ofHub := strings.HasPrefix(os.Getenv(remote.UserVariable), fleet.UserPrefix)
+	return context.WithValue(ctx, callerKey{}, &caller{level: remote.Level(level), ofHub: ofHub, gone: gone})
 }
 
 // callerOf returns nil for a command that somebody runs on the machine itself.
@@ -124,6 +127,10 @@ func (c *caller) admit(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	needed := levelOf(cmd, args)
+	if !c.level.Includes(needed) && c.ofHub {
+		return fmt.Errorf("this command line needs the level %s, and you have %s at this site. That takes the hub's ClusterRole %s, "+
+			"and the site's cairn.fleet.allow must allow it; see `cairnctl help reach`", needed, c.level, needed.SiteRole())
+	}
 	if !c.level.Includes(needed) {
 		return fmt.Errorf("this command line needs the level %s, and you have %s on this machine. The ClusterRole %s grants it; see `cairnctl help remote`",
 			needed, c.level, needed.Role())

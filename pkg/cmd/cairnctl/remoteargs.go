@@ -9,13 +9,15 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// The workstation reads a command line for --node without cobra: the machine may have commands and flags that this build lacks.
+// The workstation reads a command line for --node without cobra: the machine may have commands and flags that this build lacks. Nor
+// can it ask the machine which arguments are files: a site would then choose which of the workstation's files it gets.
 
 // remoteFlags are the flags that the workstation keeps for itself.
 var remoteFlags = []struct{ name, usage string }{
 	{"node", "run the command on the cluster's machine `NAME`, or on all"},
-	{"kubeconfig", "kubeconfig `FILE` for --node and fleet (default: as kubectl)"},
-	{"context", "the kubeconfig's context `NAME` for --node and fleet"},
+	{"site", "run the command at the hub's site `NAME`, or at all that a label selector matches"},
+	{"kubeconfig", "kubeconfig `FILE` for --node, --site and fleet (default: as kubectl)"},
+	{"context", "the kubeconfig's context `NAME` for --node, --site and fleet"},
 }
 
 // describeRemoteFlags adds remoteFlags to the help.
@@ -32,26 +34,33 @@ func refuseRemoteFlags(cmd *cobra.Command) error {
 		logsIn = logsIn || c.Annotations[usesKubeconfig] != ""
 	}
 	for _, f := range remoteFlags {
-		if used := logsIn && f.name != "node"; !used && cmd.Root().PersistentFlags().Changed(f.name) {
-			return usageError{fmt.Errorf("--%s works only in the form: cairnctl --node NAME [--kubeconfig FILE] [--context NAME] COMMAND", f.name)}
+		if used := logsIn && f.name != "node" && f.name != "site"; !used && cmd.Root().PersistentFlags().Changed(f.name) {
+			return usageError{fmt.Errorf("--%s works only in the form: cairnctl [--site NAME] [--node NAME] [--kubeconfig FILE] [--context NAME] COMMAND", f.name)}
 		}
 	}
 	return nil
 }
 
-// splitRemote takes remoteFlags out of args. It returns nil if they have no --node.
+// splitRemote takes remoteFlags out of args. It returns nil if they have neither --node nor --site.
 func splitRemote(args []string) (to *destination, rest commandLine, err error) {
-	rest = args
-	at, found := rest.find("--node")
-	ownFlag := rest.without("--kubeconfig").without("--context").is("token create") // which has a --node of its own
-	if !found || ownFlag || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		return nil, rest, nil
+	all := commandLine(args)
+	rest = all.without("--kubeconfig").without("--context").without("--site")
+	site, hasSite := all.find("--site")
+	node, hasNode := rest.find("--node")
+	if rest.is("token create") { // which has a --node of its own
+		node, hasNode = flagAt{}, false
 	}
-	if at.value == "" || strings.HasPrefix(at.value, "-") {
+	switch {
+	case !hasSite && !hasNode || strings.HasPrefix(args[0], cobra.ShellCompRequestCmd):
+		return nil, all, nil
+	case hasNode && !all.names("--node"):
 		return nil, nil, usageError{errors.New("--node needs the name of a machine, or all")}
+	case hasSite && !all.names("--site"):
+		return nil, nil, usageError{errors.New("--site needs the name of a site, or a label selector")}
+	case hasNode:
+		rest = rest.without("--node")
 	}
-	to = &destination{node: strings.ToLower(at.value), kubeconfig: rest.value("--kubeconfig"), context: rest.value("--context")}
-	return to, rest.without("--node").without("--kubeconfig").without("--context"), nil
+	return &destination{site: site.value, node: strings.ToLower(node.value), kubeconfig: all.value("--kubeconfig"), context: all.value("--context")}, rest, nil
 }
 
 // commandLine is the arguments for a machine's cairnctl. Its methods do not change it.
@@ -86,6 +95,12 @@ func (c commandLine) value(names ...string) string {
 	return at.value
 }
 
+// names reports whether a flag has a value that is no other flag.
+func (c commandLine) names(flag string) bool {
+	value := c.value(flag)
+	return strings.TrimSpace(value) != "" && !strings.HasPrefix(value, "-")
+}
+
 func (c commandLine) without(names ...string) commandLine {
 	at, _ := c.find(names...)
 	return slices.Concat(c[:at.start], c[at.end:])
@@ -99,6 +114,11 @@ func (c commandLine) is(command string) bool {
 
 func (c commandLine) wantsHelp() bool {
 	return slices.Contains(c, "--help") || slices.Contains(c, "-h")
+}
+
+// follows reports whether the command prints until somebody interrupts it. -f may begin a group of short flags.
+func (c commandLine) follows() bool {
+	return c.is("logs") && slices.ContainsFunc(c, func(arg string) bool { return strings.HasPrefix(arg, "-f") || strings.HasPrefix(arg, "--follow") })
 }
 
 func (c commandLine) wantsJSON() bool {

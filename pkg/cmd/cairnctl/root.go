@@ -30,13 +30,14 @@ Run it as root on the node. It talks to the machine daemon (cairnd), or to init 
 no node, such as "config check", "flash" and "release", run on any machine.
 
 With --node it runs the command on a machine of a cluster, and needs only a kubeconfig. "cairnctl --node NAME help remote"
-explains that, and "cairnctl --node NAME help" lists that machine's commands.
+explains that, and "cairnctl --node NAME help" lists that machine's commands. With --site it does the same at a site
+of a hub, with the hub's kubeconfig; see "cairnctl help reach" on any machine.
 
 Exit codes:
   0  success
   1  the command failed, a checked file has problems, or a status shows that something is wrong
   2  wrong usage
-  3  no Cairn node answers here; with --node: the machine is not reachable, or the connection was lost`
+  3  no Cairn node answers here; with --node or --site: the machine is not reachable, or the connection was lost`
 
 // paths are where a node's sockets, logs, store and files are.
 type paths struct{ daemon, init, logs, control, agent, store, storeProgram, storeDir, resolvConf, root string }

@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/boot/drivers"
 	"github.com/cairn-os/cairn/pkg/boot/initctl"
 	"github.com/cairn-os/cairn/pkg/cluster/atrest"
+	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/config/sources"
@@ -28,6 +29,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/notify"
 	"github.com/cairn-os/cairn/pkg/linux/timerslack"
 	"github.com/cairn-os/cairn/pkg/machine"
+	"github.com/cairn-os/cairn/pkg/machine/commands"
 	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/machine/logfile"
 	"github.com/cairn-os/cairn/pkg/machine/machineapi"
@@ -95,8 +97,13 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 		Log: slog.New(slog.NewTextHandler(stderr, nil)),
 	}
 	if cfg.Cairn.Fleet.URL != "" && kubelet != "" {
+		var cluster kubeclient.Access
+		if role == membership.Server {
+			cluster = kubeclient.Direct{TLSDir: tlsDir, User: "front-proxy", First: []string{layout.OwnAPIServer()}}.Access
+		}
 		opt.Fleet = site.NewMember(site.MemberOptions{
 			Fleet: cfg.Cairn.Fleet, Server: role == membership.Server, KeyFile: atrest.Path, Node: opt.OwnNode(), Paths: inspect.OwnPaths(), Log: opt.Log,
+			StartRunner: commands.Start, Cluster: cluster,
 		})
 	}
 	m, err := machine.New(opt)

@@ -55,7 +55,7 @@ func (c Client) Overview(ctx context.Context, selector string, now time.Time) (o
 
 // Site returns a site with its whole status.
 func (c Client) Site(ctx context.Context, name string) (site fleet.Site, err error) {
-	found, err := c.find(ctx, name)
+	found, err := c.Find(ctx, name)
 	if err != nil {
 		return site, err
 	}
@@ -65,15 +65,15 @@ func (c Client) Site(ctx context.Context, name string) (site fleet.Site, err err
 
 // Remove deletes a site, which ends its access, and returns what it was called.
 func (c Client) Remove(ctx context.Context, name string) (fleet.Metadata, error) {
-	found, err := c.find(ctx, name)
+	found, err := c.Find(ctx, name)
 	if err != nil {
 		return found, err
 	}
 	return found, c.do(ctx, kubeclient.Request{Method: http.MethodDelete, Path: sitePath(found)}, nil)
 }
 
-// find looks for the namespace of a site. A list of Sites in all namespaces would be refused to a user who has only a region.
-func (c Client) find(ctx context.Context, name string) (fleet.Metadata, error) {
+// Find looks for the namespace of a site. A list of Sites in all namespaces would be refused to a user who has only a region.
+func (c Client) Find(ctx context.Context, name string) (fleet.Metadata, error) {
 	all, err := c.Summaries(ctx, "")
 	if err != nil {
 		return fleet.Metadata{}, err

@@ -21,10 +21,7 @@ func Guard(allow config.Allowance, serve func(http.ResponseWriter, *http.Request
 			http.Error(w, "the hub names no valid user and level", http.StatusBadRequest)
 			return
 		}
-		c := remote.Caller{
-			User:  fleet.UserPrefix + told.User,
-			Level: remote.Highest(func(l remote.Level) bool { return told.Level.Includes(l) && remote.Level(allow).Includes(l) }),
-		}
+		c := remote.Caller{User: fleet.UserPrefix + told.User, Level: remote.Lower(told.Level, remote.Level(allow))}
 		if c.Level == "" {
 			http.Error(w, "cairn.fleet.allow allows nothing", http.StatusForbidden)
 			return

@@ -14,9 +14,11 @@ import (
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/status"
+	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/config"
 	"github.com/cairn-os/cairn/pkg/fleet"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
+	"github.com/cairn-os/cairn/pkg/machine/commands"
 	"github.com/cairn-os/cairn/pkg/machine/hardware"
 	"github.com/cairn-os/cairn/pkg/machine/inspect"
 	"github.com/cairn-os/cairn/pkg/problem"
@@ -33,7 +35,7 @@ const (
 	firstRetry = 2 * time.Second
 )
 
-// MemberOptions configure a Member. All are required.
+// MemberOptions configure a Member. All but StartRunner and Cluster are required.
 type MemberOptions struct {
 	Fleet   config.Fleet
 	Server  bool
@@ -41,6 +43,9 @@ type MemberOptions struct {
 	Node    ownnode.Client
 	Paths   inspect.Paths
 	Log     *slog.Logger
+	// StartRunner is commands.Start. Without it the hub runs no commands.
+	StartRunner func(context.Context, *slog.Logger) (*commands.Runner, context.Context)
+	Cluster     kubeclient.Access // as in Commands
 }
 
 // Member is a server or an agent of a site. Each tells its Node what the hub wants to know of it, and a server keeps a link to the hub.
@@ -98,10 +103,22 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 		if err != nil {
 			return err
 		}
+		linked := m.serveCommands(ctx, s)
 		m.site.Store(s)
-		s.Run(ctx)
+		s.Run(linked)
 		return nil
 	}, func(err error, _ time.Duration) { m.failure.Store(&err) })
+}
+
+// serveCommands lets the hub run commands through s. Its link must run until linked ends, a moment after ctx. The hub's users have a
+// Runner of their own, so that they take no places from the site's.
+func (m *Member) serveCommands(ctx context.Context, s *Site) (linked context.Context) {
+	if m.o.StartRunner == nil {
+		return ctx
+	}
+	runner, linked := m.o.StartRunner(ctx, m.o.Log)
+	Commands{Node: m.o.Node.Name, Runner: runner, Cluster: m.o.Cluster, Log: m.o.Log}.Register(s.Mux, m.o.Fleet.Allowed())
+	return linked
 }
 
 // annotate keeps the machine's report in its Node until ctx ends. Each change is a write to the servers' flash, so it has the pace of

@@ -51,6 +51,8 @@ func (h *Hub) Wrap(next http.Handler, rights authorizer.UnconditionalAuthorizer)
 	handle("DELETE "+fleet.TokensPath+"/{id}", func(c caller, r *http.Request) (any, error) {
 		return metav1.Status{TypeMeta: statusType, Status: metav1.StatusSuccess}, h.revokeToken(c.ctx, c, r.PathValue("id"))
 	})
+	mux.Handle("POST "+reachPattern(fleet.Exec), h.reach(rights, fleet.Exec, serveCommand))
+	mux.Handle("GET "+reachPattern(fleet.Exec), h.reach(rights, fleet.Exec, serveNodes))
 	handle("/", func(caller, *http.Request) (any, error) {
 		return nil, refuse(http.StatusNotFound, "%s serves only the requests of cairnctl fleet", fleet.HubGroup)
 	})

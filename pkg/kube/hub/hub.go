@@ -8,6 +8,7 @@
 //	report, status       from hostile text to a Site's status; writer stores that
 //	tokens, approve, api what people ask
 //	reach                who may reach a site, and at which level
+//	exec                 the commands of cairnctl --site
 package hub
 
 import (

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"net/url"
 	"os"
 	"os/exec"
 	"regexp"
@@ -58,14 +57,15 @@ type job struct {
 	hangUp context.CancelFunc // tells the command that nobody waits for it
 }
 
-// ServeHTTP runs one command. It trusts the request's headers, so it must serve only links, whose other end is an API server.
+// ServeHTTP runs one command. It trusts the request's headers, so it must serve only links, whose other end is an API server,
+// or lie behind a check of the caller.
 func (r *Runner) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	level := remote.Level(req.Header.Get(remote.LevelHeader))
-	user, err := url.QueryUnescape(req.Header.Get(remote.UserHeader))
-	if err != nil || !level.Includes(remote.View) {
-		http.Error(w, "the request names no valid user and level", http.StatusBadRequest)
+	caller, err := remote.CallerOf(req.Header)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	user, level := caller.User, caller.Level
 	wanted, hangUp := context.WithCancel(req.Context())
 	defer hangUp()
 	j := &job{user: user, level: level, hangUp: hangUp}

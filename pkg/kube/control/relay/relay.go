@@ -3,16 +3,14 @@
 package relay
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -29,8 +27,6 @@ import (
 )
 
 const (
-	// silenceLimit is how long a machine may be silent. It includes the wait for a link.
-	silenceLimit = 20 * time.Second
 	// stopGrace is how long commands may take to end when the server stops. "restart control" needs it to tell its result.
 	stopGrace = 2 * time.Second
 
@@ -38,8 +34,6 @@ const (
 	levelAnnotation = remote.Group + "/level"
 	exitAnnotation  = remote.Group + "/exit-code"
 )
-
-var errSilent = fmt.Errorf("it has not answered for %v", silenceLimit)
 
 // Roles returns a ClusterRole for each level. Kubernetes checks the verb create, as for every POST, and Relay the level's verb.
 func Roles() (all []rbacv1.ClusterRole) {
@@ -102,7 +96,7 @@ func (r *Relay) serveCommand(w http.ResponseWriter, req *http.Request, node stri
 		fail(w, http.StatusUnauthorized, "the request has no user")
 		return
 	}
-	level := levelOf(req.Context(), rights, who, node)
+	level := levelOf(req, rights, who, node)
 	if level == "" {
 		fail(w, http.StatusForbidden, "user %q has none of the verbs view, operate and admin on the machine %s", who.GetName(), node)
 		return
@@ -113,110 +107,33 @@ func (r *Relay) serveCommand(w http.ResponseWriter, req *http.Request, node stri
 		return
 	}
 
-	ctx, cancel := context.WithCancelCause(req.Context())
-	defer cancel(nil)
-	silent := func() { cancel(errSilent) }
-	answer, err := r.send(req.WithContext(ctx), node, who, level, silent)
-	if err != nil {
-		fail(w, http.StatusServiceUnavailable, "%s", explain(ctx, node, err))
-		return
+	hop := remote.Hop{Name: node, Silence: remote.MachineSilence, Send: func(out *http.Request) (*http.Response, error) {
+		answer, err := r.Links.RoundTrip(node, out)
+		if errors.Is(err, tunnel.ErrNoLink) {
+			return nil, remote.Unreachable("%s is not connected to this server: it is off, cut off from the network, or its cairnd is not running", node)
+		}
+		return answer, err
+	}}
+	switch code, refused := hop.Pass(w, req, remote.Caller{User: who.GetName(), Level: level}); {
+	case refused != nil:
+		fail(w, refused.Status, "%s", refused.Text)
+	case code >= 0:
+		audit.AddAuditAnnotation(req.Context(), exitAnnotation, strconv.Itoa(code))
 	}
-	defer answer.Body.Close()
-	body := remote.Watched{Reader: answer.Body, Limit: silenceLimit, Silent: silent}
-	if answer.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(body, 1024)) // what arrives explains enough
-		fail(w, http.StatusConflict, "%s refuses the command: %s", node, strings.TrimSpace(string(text)))
-		return
-	}
-	frames := remote.NewWriter(w)
-	code, err := copyFrames(frames, body)
-	if err != nil {
-		_ = frames.Send(remote.Lost, []byte(explain(ctx, node, err))) // the client may be the one that has left
-		return
-	}
-	audit.AddAuditAnnotation(req.Context(), exitAnnotation, strconv.Itoa(code))
 }
 
-// levelOf returns the highest level that who has on node, or "". An error of the authorizer grants nothing.
-func levelOf(ctx context.Context, rights authorizer.UnconditionalAuthorizer, who user.Info, node string) remote.Level {
-	for _, level := range slices.Backward(remote.Levels) {
-		decision, _, _ := rights.Authorize(ctx, authorizer.AttributesRecord{
+// levelOf returns the highest level that who has on node, or "". An error of the authorizer grants nothing. A request may name a lower
+// one. A site's cairnd relies on that: it passes a hub's user on with all rights, and names the level.
+func levelOf(req *http.Request, rights authorizer.UnconditionalAuthorizer, who user.Info, node string) remote.Level {
+	most := cmp.Or(remote.Level(req.Header.Get(remote.LevelHeader)), remote.Admin)
+	granted := remote.Highest(func(level remote.Level) bool {
+		decision, _, _ := rights.Authorize(req.Context(), authorizer.AttributesRecord{
 			User: who, Verb: string(level), ResourceRequest: true,
 			APIGroup: remote.Group, APIVersion: "v1", Resource: remote.Resource, Subresource: remote.Subresource, Name: node,
 		})
-		if decision == authorizer.DecisionAllow {
-			return level
-		}
-	}
-	return ""
-}
-
-// send passes the arguments and the input of req on to node. It passes none of the user's headers: they hold credentials. It calls
-// silent if the machine takes no input and gives no answer.
-func (r *Relay) send(req *http.Request, node string, who user.Info, level remote.Level, silent func()) (*http.Response, error) {
-	late := time.AfterFunc(silenceLimit, silent)
-	in := &input{from: req.Body, late: late}
-	defer in.answered()
-	if level != remote.Admin { // no other level has a command that reads input, and none may fill the disk
-		in.from = http.NoBody
-	}
-	to := url.URL{Scheme: "http", Host: "machine", Path: "/", RawQuery: url.Values{remote.ArgParameter: req.URL.Query()[remote.ArgParameter]}.Encode()}
-	out, err := http.NewRequestWithContext(req.Context(), http.MethodPost, to.String(), in)
-	if err != nil {
-		return nil, err
-	}
-	out.Header = http.Header{remote.LevelHeader: {string(level)}, remote.UserHeader: {url.QueryEscape(who.GetName())}}
-	return r.Links.RoundTrip(node, out)
-}
-
-// input is a command's standard input. While it waits for the client, the machine is not late.
-type input struct {
-	from io.Reader
-	late *time.Timer
-	done atomic.Bool
-}
-
-func (i *input) Read(p []byte) (int, error) {
-	i.late.Stop()
-	n, err := i.from.Read(p)
-	if i.late.Reset(silenceLimit); i.done.Load() {
-		i.late.Stop()
-	}
-	return n, err
-}
-
-func (i *input) answered() {
-	i.done.Store(true)
-	i.late.Stop()
-}
-
-// copyFrames copies a machine's answer, and returns the command's exit code.
-func copyFrames(to *remote.Writer, from io.Reader) (code int, err error) {
-	for {
-		f, err := remote.ReadFrame(from)
-		if err != nil {
-			return 0, err
-		}
-		if err := to.Send(f.Kind, f.Data); err != nil {
-			return 0, err
-		}
-		if f.Kind == remote.Exit {
-			return int(f.Data[0]), nil
-		}
-	}
-}
-
-// explain says for a person why node gave no answer.
-func explain(ctx context.Context, node string, err error) string {
-	switch {
-	case errors.Is(err, tunnel.ErrNoLink):
-		return node + " is not connected to this server: it is off, cut off from the network, or its cairnd is not running"
-	case errors.Is(context.Cause(ctx), errSilent):
-		return fmt.Sprintf("%s is silent: %v", node, errSilent)
-	case ctx.Err() != nil:
-		return "the server has ended the session: the kubeconfig was revoked, or its CA was replaced"
-	}
-	return fmt.Sprintf("the connection to %s has ended (%v)", node, err)
+		return decision == authorizer.DecisionAllow
+	})
+	return remote.Lower(granted, most)
 }
 
 // fail answers with a Status, as Kubernetes would.
