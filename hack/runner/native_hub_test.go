@@ -128,8 +128,7 @@ func TestNativeFleet(t *testing.T) {
 	awaitSite(within(t, patience(hub)), t, hub, "mall", func(s sites.SiteStatus) bool {
 		return s.State == sites.Unhealthy && !s.SeesCluster && hasCode(s, problem.ProcessStopped)
 	})
-	// A hub marks nobody offline in its first five minutes.
-	awaitSite(within(t, 5*time.Minute+patience(hub)), t, hub, "harbour", func(s sites.SiteStatus) bool { return s.State == sites.Offline })
+	awaitSite(within(t, patience(hub)), t, hub, "harbour", func(s sites.SiteStatus) bool { return s.State == sites.Offline })
 	fails(t, hub, "cairnctl fleet status", `(?s)^3 sites: 1 healthy, 1 offline, 1 unhealthy.*ProcessStopped[^\n]*mall.*OFFLINE.*harbour`)
 	shows(t, hub, "kubectl get site harbour --no-headers", `^harbour +Offline`)
 

@@ -41,7 +41,7 @@ type Options struct {
 
 // times are shorter in tests.
 type times struct {
-	settle time.Duration // after the start, in which nobody is marked offline
+	settle time.Duration // after the start, in which sites have time to come back
 	grace  time.Duration // for a lost link, which comes back within a minute
 	tick   time.Duration // between two looks at what has run out
 }
@@ -169,7 +169,7 @@ func (h *Hub) expire(now time.Time) (found problem.List) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, s := range h.sites {
-		if s.forget(now.Add(-h.times.grace)) || s.overdue() && h.settled(now) {
+		if s.forget(now.Add(-h.times.grace)) || h.isOffline(s, now) {
 			h.refresh(s, now)
 		}
 	}
@@ -185,4 +185,7 @@ func (h *Hub) expire(now time.Time) (found problem.List) {
 	return found
 }
 
-func (h *Hub) settled(now time.Time) bool { return now.Sub(h.began) >= h.times.settle }
+// isOffline reports whether s must be marked as offline. One that has had no link since the hub's start may be on its way back.
+func (h *Hub) isOffline(s *site, now time.Time) bool {
+	return s.overdue() && (!s.lost.IsZero() || now.Sub(h.began) >= h.times.settle)
+}

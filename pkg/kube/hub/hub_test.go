@@ -300,13 +300,21 @@ func testRestart(t *testing.T, api *apiservertest.Server) {
 		}
 	}
 	reports("back").Close()
-	eventually(t, "the link is lost", func() bool { return h.clientOf("back", "a") == nil })
+	eventually(t, "the link is lost", func() bool { return !h.isLinked("back", "a") })
 	h.expire(time.Now().Add(2 * time.Hour))
 	reports("back")
 	h.stores("default", "gone", fleet.Offline, "")
 	if after := h.stores("default", "back", fleet.Healthy, "").ResourceVersion; after != before {
 		t.Errorf("a site that came back was written: version %s, then %s", before, after)
 	}
+
+	// One that has been seen since the start gets no more than the usual grace.
+	h.stop()
+	h = startHub(t, api, 3*time.Hour, time.Hour)
+	reports("back").Close()
+	eventually(t, "the link is lost", func() bool { return !h.isLinked("back", "a") })
+	h.expire(time.Now().Add(2 * time.Hour))
+	h.stores("default", "back", fleet.Offline, "")
 }
 
 func testServe(t *testing.T, api *apiservertest.Server) {
@@ -365,4 +373,10 @@ func testFailedWrite(t *testing.T, api *apiservertest.Server) {
 	broken.Store(false)
 	h.stores("default", "unwritten", fleet.NeverSeen, "")
 	eventually(t, "the problem ends", func() bool { return !h.board.List().Has(problem.SitesNotWritten) })
+}
+
+func (h *testHub) isLinked(site, node string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.byName[site].clientOf(node) != nil
 }

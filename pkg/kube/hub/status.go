@@ -102,7 +102,7 @@ func (h *Hub) refresh(s *site, now time.Time) {
 		}
 		s.status = statusOf(merge(s.reporters(), s.reports), roomFor(len(h.sites)))
 		s.status.Key, s.status.Since = s.stored.key, since
-	case s.overdue() && h.settled(now):
+	case h.isOffline(s, now):
 		s.status.State, s.status.Since = fleet.Offline, cleanTime(cmp.Or(s.lost, h.began))
 	}
 	h.enqueue(s)
