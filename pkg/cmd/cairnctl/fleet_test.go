@@ -21,12 +21,16 @@ import (
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-// hubAt serves answers by "METHOD PATH", and sets KUBECONFIG. An answer that is a number is a refusal. It returns the requests that
-// change something, with their bodies.
+// hubAt serves answers by "METHOD PATH", and sets KUBECONFIG. An answer that is a number is a refusal, and a handler answers by
+// itself. It returns the other requests that change something, with their bodies.
 func hubAt(t *testing.T, answers map[string]any) (changes chan string) {
 	t.Helper()
 	changes = make(chan string, 16)
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if own, ok := answers[r.Method+" "+r.URL.Path].(http.HandlerFunc); ok {
+			own(w, r)
+			return
+		}
 		if body, _ := io.ReadAll(r.Body); r.Method != http.MethodGet {
 			changes <- strings.TrimSpace(r.Method + " " + r.URL.Path + " " + string(body))
 		}

@@ -98,7 +98,8 @@ func (h *testHub) Authorize(ctx context.Context, a authorizer.Attributes) (autho
 	review, err := h.client.AuthorizationV1().SubjectAccessReviews().Create(ctx, &authorizationv1.SubjectAccessReview{
 		Spec: authorizationv1.SubjectAccessReviewSpec{
 			User: a.GetUser().GetName(), Groups: a.GetUser().GetGroups(), ResourceAttributes: &authorizationv1.ResourceAttributes{
-				Verb: a.GetVerb(), Group: a.GetAPIGroup(), Resource: a.GetResource(), Namespace: a.GetNamespace(), Name: a.GetName(),
+				Verb: a.GetVerb(), Group: a.GetAPIGroup(), Resource: a.GetResource(), Subresource: a.GetSubresource(),
+				Namespace: a.GetNamespace(), Name: a.GetName(),
 			},
 		},
 	}, metav1.CreateOptions{})
