@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
@@ -69,18 +70,22 @@ func (f fanOut) run(ctx context.Context, names []string, one func(i int, own str
 	return codes, nil
 }
 
-// printValues prints the JSON of each machine under its name, and null for a machine that printed none.
-func printValues(w io.Writer, nodes []string, values []bytes.Buffer) error {
-	all := map[string]json.RawMessage{}
-	for i, node := range nodes {
-		all[node] = nil
-		if json.Valid(values[i].Bytes()) {
-			all[node] = values[i].Bytes()
+// printValues prints the JSON of each origin under its name, and null for one that printed none. It does not indent a value anew: one
+// that is nested deeply would grow ten thousand times.
+func printValues(w io.Writer, names []string, values []bytes.Buffer) error {
+	out := bufio.NewWriter(w)
+	separator := ""
+	out.WriteString("{")
+	for i, name := range names {
+		value := bytes.TrimSpace(values[i].Bytes())
+		if !json.Valid(value) {
+			value = []byte("null")
 		}
+		fmt.Fprintf(out, "%s\n  %q: %s", separator, name, bytes.ReplaceAll(value, []byte("\n"), []byte("\n  "))) // a name is a remote.ValidNode
+		separator = ","
 	}
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "  ")
-	return enc.Encode(all)
+	out.WriteString("\n}\n")
+	return out.Flush()
 }
 
 // prefixer writes whole lines, each behind a prefix.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -112,5 +113,13 @@ func TestHostileSite(t *testing.T) {
 	}
 	if data, _ := os.ReadFile(files[0]); !strings.HasPrefix(string(data), "\x1b]52") {
 		t.Errorf("the bundle is changed: %q", data)
+	}
+}
+
+func TestNestedJSONDoesNotGrow(t *testing.T) {
+	var out bytes.Buffer
+	value := strings.Repeat("[", 2000) + strings.Repeat("]", 2000)
+	if err := printValues(&out, []string{"a"}, []bytes.Buffer{*bytes.NewBufferString(value)}); err != nil || out.String() != "{\n  \"a\": "+value+"\n}\n" {
+		t.Errorf("printValues = %v, with %d bytes for %d", err, out.Len(), len(value))
 	}
 }
