@@ -8,8 +8,8 @@ const (
 	HubGroup = "hub.cairn-os.io"
 	hubPath  = "/apis/" + HubGroup + "/v1"
 
-	// SummariesPath answers GET with a SummaryList, and takes labelSelector. It has the Sites of the namespaces in which the caller may
-	// list Sites, and is much quicker than such a list.
+	// SummariesPath answers GET with a SummaryList, and takes labelSelector and name. It has the Sites of the namespaces in which the
+	// caller may list Sites, and is much quicker than such a list.
 	SummariesPath = hubPath + "/summaries"
 	// ApplicantsPath answers GET with an ApplicantList.
 	ApplicantsPath = hubPath + "/applicants"

@@ -74,11 +74,11 @@ func (c Client) Remove(ctx context.Context, name string) (fleet.Metadata, error)
 
 // Find looks for the namespace of a site. A list of Sites in all namespaces would be refused to a user who has only a region.
 func (c Client) Find(ctx context.Context, name string) (fleet.Metadata, error) {
-	all, err := c.Summaries(ctx, "")
-	if err != nil {
+	var list fleet.SummaryList
+	if err := c.do(ctx, kubeclient.Request{Path: fleet.SummariesPath, Query: url.Values{"name": {name}}}, &list); err != nil {
 		return fleet.Metadata{}, err
 	}
-	all = slices.DeleteFunc(all, func(s fleet.Site) bool { return s.Metadata.Name != name })
+	all := slices.DeleteFunc(list.Sites, func(s fleet.Site) bool { return s.Metadata.Name != name })
 	if len(all) == 0 {
 		return fleet.Metadata{}, fmt.Errorf("the hub has no site %q that you may see; `cairnctl fleet status --all` lists the sites", name)
 	}

@@ -119,9 +119,9 @@ func (h *Hub) summaries(c caller, r *http.Request) (fleet.SummaryList, error) {
 	if err != nil {
 		return fleet.SummaryList{}, refuse(http.StatusBadRequest, "the label selector: %v", err)
 	}
-	visible := c.lister()
+	visible, name := c.lister(), r.URL.Query().Get("name")
 	all := slices.DeleteFunc(h.Sites(), func(s fleet.Site) bool {
-		return !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
+		return name != "" && s.Metadata.Name != name || !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
 	})
 	for i := range all {
 		report := &all[i].Status.Report
