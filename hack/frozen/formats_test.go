@@ -75,6 +75,8 @@ var formats = []format{
 	}},
 	{name: "fleet", version: "pkg/fleet.LinkPath", note: "A hub and its sites differ in version for years.", parts: []part{
 		{"link", "pkg/fleet", "LinkPath HelloHeader StandingPath ReportsPath Party"},
+		{"proxy", "pkg/fleet", "ProxyPath SSHPath SSHProtocol"},
+		{"proxy", "pkg/fleet/forward", "UpgradeHeader"},
 		{"hello", "pkg/fleet", "Hello"},
 		{"standing", "pkg/fleet", "Standing"},
 		{"report", "pkg/fleet", "Report"},
@@ -189,7 +191,7 @@ var notFormats = map[string]string{
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, OCI, LUKS or Tang defines it": `
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
-		pkg/fleet/site.node pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
+		pkg/fleet/client.*ubeconfig* pkg/fleet/site.node pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
 	"it reads a part of another format":       "pkg/backup/stage.Access.add",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",

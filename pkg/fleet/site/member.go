@@ -41,6 +41,7 @@ type MemberOptions struct {
 	Server  bool
 	KeyFile string // the cluster's EncryptionConfiguration; only a server reads it
 	Node    ownnode.Client
+	TLSDir  string // has a server's certificates
 	Paths   inspect.Paths
 	Log     *slog.Logger
 	// StartRunner is commands.Start. Without it the hub runs no commands.
@@ -89,7 +90,8 @@ func (m *Member) Hub() *status.Hub {
 
 // link waits until the server has its cluster's key, and keeps the link until ctx ends.
 func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Report) {
-	root := m.o.Paths.Root
+	root, gateway := m.o.Paths.Root, m.gateway()
+	report = gateway.noting(report)
 	info, _ := release.Load(filepath.Join(root, release.Path))    // a Hello does without the version
 	_ = retry.Until(ctx, firstRetry, 5*firstRetry, func() error { // it ends only with ctx
 		key, err := fleet.LoadKey(m.o.KeyFile, fleet.AsSite)
@@ -103,6 +105,7 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 		if err != nil {
 			return err
 		}
+		gateway.Register(s.Mux)
 		linked := m.serveCommands(ctx, s)
 		m.site.Store(s)
 		s.Run(linked)

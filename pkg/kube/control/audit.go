@@ -43,6 +43,8 @@ rules:
   resources:
   - group: ""
     resources: [pods/exec, pods/attach, pods/portforward, pods/proxy, services/proxy, nodes/proxy]
+  - group: ` + fleet.HubGroup + `
+    resources: [sites/proxy]
 - level: Metadata
   verbs: [create, update, patch, delete, deletecollection]
 - level: None

@@ -19,6 +19,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/cluster/pki"
 	"github.com/cairn-os/cairn/pkg/cluster/split"
 	"github.com/cairn-os/cairn/pkg/cluster/tunnel"
+	"github.com/cairn-os/cairn/pkg/fleet"
 	"github.com/cairn-os/cairn/pkg/kube/control/access"
 	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/linux/linger"
@@ -90,7 +91,7 @@ func (f *front) wrap(next http.Handler) http.Handler {
 func (f *front) serveAPI(w http.ResponseWriter, r *http.Request, next http.Handler) {
 	who, ok := f.callerOf(r)
 	f.hold(r, who, ok)
-	if f.nearby(r.RemoteAddr) {
+	if forHub := strings.HasPrefix(r.Header.Get("X-Remote-User"), fleet.UserPrefix); f.nearby(r.RemoteAddr) && !forHub {
 		r.Header.Del("Accept-Encoding")
 	}
 	switch {

@@ -8,6 +8,7 @@
 //	report, status       from hostile text to a Site's status; writer stores that
 //	tokens, approve, api what people ask
 //	reach                who may reach a site, and at which level
+//	proxy                kubectl and ssh on their way to a site
 //	exec                 the commands of cairnctl --site
 package hub
 

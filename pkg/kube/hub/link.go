@@ -31,9 +31,10 @@ const (
 	reportBurst = 4
 )
 
-// linkConfig keeps a link small. The hub waits longer than a site before it pings, so only the site does.
+// linkConfig keeps a link small. The hub waits longer than a site before it pings, so only the site does. The
+// connection's window has room for all of a site's 100 streams, so users who read nothing hold up no report.
 var linkConfig = &http.HTTP2Config{
-	MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: 64 << 10, MaxReceiveBufferPerConnection: 1 << 20,
+	MaxReadFrameSize: 16 << 10, MaxReceiveBufferPerStream: 64 << 10, MaxReceiveBufferPerConnection: 100 * 64 << 10,
 	SendPingTimeout: 75 * time.Second, PingTimeout: 20 * time.Second, WriteByteTimeout: time.Minute,
 }
 
