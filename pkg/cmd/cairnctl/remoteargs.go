@@ -47,7 +47,7 @@ func splitRemote(args []string) (to *destination, rest commandLine, err error) {
 	rest = all.without("--kubeconfig").without("--context").without("--site")
 	site, hasSite := all.find("--site")
 	node, hasNode := rest.find("--node")
-	if rest.is("token create") { // which has a --node of its own
+	if rest.is("token create") || rest.is("fleet ssh") { // which have a --node of their own
 		node, hasNode = flagAt{}, false
 	}
 	switch {

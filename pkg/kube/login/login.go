@@ -3,6 +3,7 @@ package login
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,12 +11,14 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"k8s.io/client-go/tools/clientcmd/api"
 
+	"github.com/cairn-os/cairn/pkg/fleet"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -32,14 +35,10 @@ type server struct {
 // means $KUBECONFIG or ~/.kube/config. An empty context means the current one, or if its server is not ready another context of the same
 // cluster and user.
 func Access(ctx context.Context, path, kubeContext string) (*http.Client, *url.URL, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = path
+	rules := rulesFor(path)
 	chosen, err := open(rules, kubeContext)
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, nil, errors.New("this command needs a kubeconfig: give --kubeconfig FILE, or set KUBECONFIG")
-	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("kubeconfig: %w", err)
+		return nil, nil, explain(err)
 	}
 	if file, err := rules.Load(); err == nil && kubeContext == "" {
 		all := []server{chosen}
@@ -53,12 +52,45 @@ func Access(ctx context.Context, path, kubeContext string) (*http.Client, *url.U
 	return chosen.client, chosen.url, nil
 }
 
-func open(rules *clientcmd.ClientConfigLoadingRules, kubeContext string) (s server, err error) {
+// AccessHTTP1 is Access for requests that switch protocols, which HTTP/2 cannot. It tries no other context.
+func AccessHTTP1(path, kubeContext string) (*http.Client, *url.URL, error) {
+	s, err := open(rulesFor(path), kubeContext, "http/1.1")
+	if err != nil {
+		return nil, nil, explain(err)
+	}
+	return s.client, s.url, nil
+}
+
+// Merged returns all that Access reads as one kubeconfig, with absolute paths. Its current context is kubeContext, unless that is empty.
+func Merged(path, kubeContext string) ([]byte, error) {
+	file, err := rulesFor(path).Load()
+	if err != nil {
+		return nil, explain(err)
+	}
+	file.CurrentContext = cmp.Or(kubeContext, file.CurrentContext)
+	return clientcmd.Write(*file)
+}
+
+func rulesFor(path string) *clientcmd.ClientConfigLoadingRules {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = path
+	return rules
+}
+
+func explain(err error) error {
+	if clientcmd.IsEmptyConfig(err) {
+		return errors.New("this command needs a kubeconfig: give --kubeconfig FILE, or set KUBECONFIG")
+	}
+	return fmt.Errorf("kubeconfig: %w", err)
+}
+
+// open offers protocols in the handshake; none means HTTP/2 and HTTP/1.
+func open(rules *clientcmd.ClientConfigLoadingRules, kubeContext string, protocols ...string) (s server, err error) {
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: kubeContext}).ClientConfig()
 	if err != nil {
 		return s, err
 	}
-	config.UserAgent = "cairnctl"
+	config.UserAgent, config.NextProtos = "cairnctl", protocols
 	if s.url, _, err = rest.DefaultServerUrlFor(config); err != nil {
 		return s, err
 	}
@@ -74,19 +106,22 @@ func alternatives(file *api.Config) (names []string) {
 		return nil
 	}
 	own, user := file.Clusters[current.Cluster], file.AuthInfos[current.AuthInfo]
-	if own == nil || user == nil || len(own.CertificateAuthorityData) == 0 || len(user.ClientCertificateData) == 0 {
+	if own == nil || user == nil || len(own.CertificateAuthorityData) == 0 || len(user.ClientCertificateData) == 0 || ofSite(own) {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(file.Contexts)) {
 		c := file.Contexts[name]
 		other := file.Clusters[c.Cluster]
-		sameCluster := other != nil && bytes.Equal(other.CertificateAuthorityData, own.CertificateAuthorityData)
+		sameCluster := other != nil && !ofSite(other) && bytes.Equal(other.CertificateAuthorityData, own.CertificateAuthorityData)
 		if sameCluster && c.AuthInfo == current.AuthInfo && other.Server != own.Server {
 			names = append(names, name)
 		}
 	}
 	return names
 }
+
+// ofSite reports whether c is a site behind a hub. The hub and all its sites have the same CA and the same user.
+func ofSite(c *api.Cluster) bool { return strings.Contains(c.Server, "/apis/"+fleet.HubGroup+"/") }
 
 // firstReady returns the server that is the first to say that it is ready. Earlier ones have a head start. If none is ready, it returns the
 // first one that has answered at all, or else the first one: the command's own request then shows what is wrong.

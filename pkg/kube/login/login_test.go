@@ -35,6 +35,7 @@ func TestAccessChoosesServer(t *testing.T) {
 		{"a context was named", closed, ready, "current", nil, "current"},
 		{"another user", closed, ready, "", func(c *api.Config) { c.AuthInfos["ben"], c.Contexts["other"].AuthInfo = c.AuthInfos["ana"], "ben" }, "current"},
 		{"another cluster", closed, ready, "", func(c *api.Config) { c.Clusters["current"].CertificateAuthorityData = certificate }, "current"},
+		{"a site of this hub", closed, ready, "", func(c *api.Config) { c.Clusters["other"].Server += "/apis/hub.cairn-os.io/v1" }, "current"},
 		{"a token", closed, ready, "", func(c *api.Config) { c.AuthInfos["ana"] = &api.AuthInfo{Token: "of-all-shops"} }, "current"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
