@@ -1,6 +1,8 @@
 package forward
 
 import (
+	"bytes"
+	"compress/gzip"
 	"errors"
 	"io"
 	"net/http"
@@ -51,5 +53,36 @@ func TestBrokenAnswerIsNotWhole(t *testing.T) {
 	defer answer.Body.Close()
 	if text, err := io.ReadAll(answer.Body); err == nil {
 		t.Errorf("read %q without an error", text)
+	}
+}
+
+func TestDiscoveryStaysInTheSite(t *testing.T) {
+	for _, tt := range []struct {
+		path, text string
+		passes     bool
+	}{
+		{"/apis", `{"items": [{"metadata": {"name": "apps"}, "versions": [{"version": "v1"}]}]}`, true},
+		{"/apis/", `{"items": [{"metadata": {"name": "../../shop-8/proxy/apis/apps"}}]}`, false},
+		{"/api", `{"versions": ["\u002e\u002e/v1"]}`, false},
+		{"/api/v1", `resources: [{group: "\x2e\x2e"}]`, false},
+		{"/apis/apps/v1", `"` + strings.Repeat("a", maxDiscovery) + `"`, false},
+		{"/openapi/v3", `{"paths": {"api/v1": {"serverRelativeURL": "/openapi/v3/api/v1?hash=0A"}}}`, true},
+		{"/openapi/v3", `{"paths": {"api/v1": {"serverRelativeURL": "/openapi/v3/%2e%2e"}}}`, false},
+		{"/openapi/v3", `{"paths": {"api/v1": {"serverRelativeURL": "/api/v1/secrets"}}}`, false},
+	} {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		io.WriteString(w, tt.text)
+		w.Close()
+		answer, err := CheckDiscovery(http.MethodGet, tt.path, &http.Response{
+			StatusCode: http.StatusOK, Header: http.Header{"Content-Encoding": {"gzip"}, "Content-Type": {"application/cbor"}}, Body: io.NopCloser(&packed),
+		})
+		if (err == nil) != tt.passes {
+			t.Errorf("CheckDiscovery(%s, %.80s) = %v; want it to pass: %v", tt.path, tt.text, err, tt.passes)
+		} else if tt.passes {
+			if got, _ := io.ReadAll(answer.Body); string(got) != tt.text || !cmp.Equal(answer.Header, http.Header{"Content-Type": {"application/json"}}) {
+				t.Errorf("%s becomes %s with %v", tt.text, got, answer.Header)
+			}
+		}
 	}
 }

@@ -24,7 +24,7 @@ func serveProxy(w http.ResponseWriter, r *http.Request, v visit) {
 		case err != nil:
 			return nil, fmt.Errorf("the connection to the site %s has ended: %s", name, clean(err.Error(), maxText))
 		}
-		return answer, nil
+		return forward.CheckDiscovery(r.Method, path, answer)
 	})
 }
 
