@@ -23,6 +23,8 @@ type Network struct {
 	IsOwn func(host string) bool
 	// Probe returns nil if an API server with a certificate of ca answers at host.
 	Probe func(ctx context.Context, ca *x509.Certificate, host string) error
+	// IsOn reports whether any machine answers at host.
+	IsOn func(ctx context.Context, host string) bool
 	// Find returns host:port of the API servers on the local network, of any cluster.
 	Find func(context.Context) []string
 }
@@ -30,7 +32,7 @@ type Network struct {
 // OwnNetwork returns the Network of this machine.
 func OwnNetwork() Network {
 	return Network{
-		IsOwn: isOwnAddress,
+		IsOwn: isOwnAddress, IsOn: isOn,
 		Probe: func(ctx context.Context, ca *x509.Certificate, host string) error {
 			return probe(ctx, ca, layout.Address(host, layout.APIPort))
 		},

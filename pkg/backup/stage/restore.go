@@ -35,6 +35,9 @@ type Restore struct {
 	Request
 	// Force restores although another server of the cluster runs.
 	Force bool
+	// Watch is how long the servers' machines must be off before a promotion. It is for a caller who may restart a server, and must not
+	// take its cluster back in time meanwhile.
+	Watch time.Duration
 	// FromSeed says that init restores at a first boot, when no process runs yet.
 	FromSeed bool
 
@@ -217,6 +220,9 @@ func (r Restore) prepare(ctx context.Context, b *backup.Reader, m Machine) (s St
 	case r.Join != "":
 		return s, r.awaitServer(ctx, keys.ServerCA())
 	case r.Promote && !r.Force:
+		if err := r.checkServersOff(ctx, b.Header.Members, m); err != nil {
+			return s, err
+		}
 		return s, r.checkServersDead(ctx, keys.ServerCA(), b.Header, m)
 	case r.Force || b.Header.StoreBytes == 0:
 		return s, nil

@@ -59,6 +59,9 @@ var rights = []right{
 	{level: remote.Operate, command: "rollback", flags: "reason"},
 	{level: remote.Operate, command: "store snapshot"},
 	{level: remote.Operate, command: "backup send", flags: "rate-limit"},
+	// The machine's own configuration names the backup, and the command checks that all servers are off.
+	{level: remote.Operate, command: "restore", flags: "promote=true yes"},
+	{level: remote.Operate, command: "restore", flags: "promote=true yes key-file=-"},
 }
 
 // covers reports whether r allows a parsed command line.

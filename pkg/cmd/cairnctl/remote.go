@@ -50,6 +50,11 @@ func (d *destination) run(ctx context.Context, std streams, line commandLine) in
 		defer f.Close()
 		std.in, std.errs = f, renamer{std.errs, file}
 	}
+	if _, sendsKey := line.find("--key-file"); sendsKey && d.site != "" && std.in != nil {
+		if std.in, err = keyForHub(std.in); err != nil {
+			return report(std.errs, err)
+		}
+	}
 	client, err := login(ctx, d.kubeconfig, d.context)
 	if err != nil {
 		return report(std.errs, err)

@@ -41,6 +41,9 @@ func TestLevels(t *testing.T) {
 		if c.Name() == "support" {
 			line = append(line, "--file=-")
 		}
+		if c.CommandPath() == "cairnctl restore" {
+			line = append(line, "--promote")
+		}
 		level := levelOf(parsed(t, line...))
 		if level == remote.Admin || c.Annotations[onlyHelp] != "" {
 			continue
@@ -100,6 +103,17 @@ func TestCallerIsChecked(t *testing.T) {
 		{remote.View, "status --kubeconfig /etc/cairn/kubeconfig", "--kubeconfig works only"},
 		{remote.Operate, "upgrade --source file:///var/tmp", "needs the level admin"},
 		{remote.Operate, "store snapshot --output-file /etc/profile.d/x", "needs the level admin"},
+		{remote.View, "restore --promote --yes", "needs the level operate"},
+		{remote.Operate, "restore --promote", "give --yes"},
+		{remote.Operate, "restore --promote --key-file -", "give --yes"},
+		{remote.Operate, "restore --yes", "needs the level admin"},
+		{remote.Operate, "restore --promote --promote=false --yes", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes -", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes --force", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes --config -", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes --keep-config", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes --from-seed", "needs the level admin"},
+		{remote.Operate, "restore --promote --yes --key-file backup.key", "needs the level admin"},
 		{remote.Operate, "stop node", "needs the level admin"},
 		{"", "version", "needs the level view"},
 	} {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/backup"
 	"github.com/cairn-os/cairn/pkg/backup/stage"
+	"github.com/cairn-os/cairn/pkg/cluster/remote"
 	"github.com/cairn-os/cairn/pkg/linux/table"
 	"github.com/cairn-os/cairn/pkg/store/offline"
 )
@@ -64,6 +65,11 @@ func restoreCommand(n node) *cobra.Command {
 	show(cmd, func(ctx context.Context, args []string) (result stage.Result, err error) {
 		if r.Join, err = stage.JoinHost(r.Join); err != nil {
 			return result, fmt.Errorf("%w: %w", errNotConfirmed, usageError{err})
+		}
+		if c := callerOf(ctx); c != nil && !c.level.Includes(remote.Admin) {
+			if r.Watch = stage.RebootTime; !yes { // before the download and the watch
+				return result, fmt.Errorf("%w: give --yes if you agree that the cluster goes back to its newest backup", errNotConfirmed)
+			}
 		}
 		var b *backupFile
 		r.Progress = cmd.ErrOrStderr()
