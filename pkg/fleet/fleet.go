@@ -35,6 +35,8 @@ type Hello struct {
 	// Serial and Version help a person to recognize a site that waits.
 	Serial  string `json:"serial,omitempty"`
 	Version string `json:"version,omitempty"`
+	// Agent is set by an agent that reaches no server. It shows its node certificate, whose key its own key endorses ForCertificate.
+	Agent *Endorsement `json:"agent,omitempty"`
 }
 
 // Standing is what the hub tells a site of itself.
@@ -53,6 +55,8 @@ type Report struct {
 	// MoreMachines and MoreProblems count what MaxReport has left no room for.
 	MoreMachines int `json:"moreMachines,omitempty"`
 	MoreProblems int `json:"moreProblems,omitempty"`
+	// Roster is only on the link, and only with SeesCluster.
+	Roster *Roster `json:"roster,omitempty"`
 }
 
 // Problem is a problem of a site.

@@ -53,7 +53,7 @@ func (k Key) Certificate() (tls.Certificate, error) {
 // Fingerprint is the SHA-256 of a public key, in lower-case hex.
 type Fingerprint string
 
-func fingerprint(public ed25519.PublicKey) Fingerprint {
+func fingerprint(public []byte) Fingerprint {
 	sum := sha256.Sum256(public)
 	return Fingerprint(hex.EncodeToString(sum[:]))
 }

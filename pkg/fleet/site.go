@@ -55,4 +55,8 @@ type SiteStatus struct {
 	Versions   string       `json:"versions,omitempty"`
 	LastBackup time.Time    `json:"lastBackup,omitzero"`
 	Report     `json:",inline"`
+	// Agents has the agents that are connected by themselves now, and their problems. It changes nothing above.
+	Agents *Report `json:"agents,omitempty"`
+	// Admission says which agents may connect.
+	Admission Admission `json:"admission,omitzero"`
 }

@@ -10,6 +10,8 @@ var (
 	SitesNotWritten = define("SitesNotWritten", Error, Addons, "The hub cannot store what sites report, so kubectl shows older states.", controlRetries)
 	SitesWaiting    = define("SitesWaiting", Notice, Addons, "New sites wait at this hub for their approval.",
 		"`cairnctl fleet waiting` lists them. Approve those whose code you have read from their screen.")
+	NoServerConnected = define("NoServerConnected", Error, Network, "No server of a site is connected to the hub, but agents are.",
+		"Have somebody switch the servers on. If they are dead, promote an agent; `cairnctl fleet status NAME` has the command.")
 	SiteConflict = define("SiteConflict", Error, Addons, "A Site has the name or the key that another Site had first. The hub ignores it.",
 		"Delete this Site. To move a site to another namespace, delete its Site before you create the new one.")
 )

@@ -4,7 +4,7 @@ package problem
 var (
 	HubApprovalPending = define("HubApprovalPending", Warning, Settings, "The site waits for its approval at the hub.",
 		"Approve it on the hub, with the code that `cairnctl status` shows here.")
-	HubUnreachable = define("HubUnreachable", Warning, Network, "The server has no link to the hub. It tries again within a minute.",
+	HubUnreachable = define("HubUnreachable", Warning, Network, "The machine has no link to the hub. It tries again within a minute.",
 		"Check the uplink, cairn.fleet.url, HTTPS_PROXY in cairn.environment, and the hub.")
 	HubTokenRefused = define("HubTokenRefused", Warning, Settings, "The hub knows neither this site nor its token.",
 		"Run `cairnctl fleet token create` on the hub. Put that token into cairn.fleet.token, and run `cairnctl config apply`.")

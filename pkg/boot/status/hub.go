@@ -2,7 +2,7 @@ package status
 
 import "github.com/cairn-os/cairn/pkg/problem"
 
-// Hub is a server's link to the hub of its fleet.
+// Hub is the link to the hub of a server, or of an agent that reaches no server.
 type Hub struct {
 	URL   string   `json:"url"`
 	State HubState `json:"state"`
@@ -55,7 +55,7 @@ func (d *diagnosis) hub() {
 		d.add(problem.HubApprovalPending.New("", "this site waits for its approval at %s", h.URL).
 			WithRemedy("On the hub, run `cairnctl fleet approve %s --name NAME`.", h.Code))
 	case HubUnreachable:
-		d.add(problem.HubUnreachable.New("", "this server has no link to the hub at %s: %s", h.URL, h.Error))
+		d.add(problem.HubUnreachable.New("", "this machine has no link to the hub at %s: %s", h.URL, h.Error))
 	case HubTokenRefused:
 		d.add(problem.HubTokenRefused.New("", "the hub at %s refuses this site: %s", h.URL, h.Error))
 	case HubKeyWrong:

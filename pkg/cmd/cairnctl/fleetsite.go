@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/fleet"
@@ -17,7 +18,22 @@ func printSite(w io.Writer, s fleet.Site, now time.Time) error {
 	if overview.Online(s) && !st.SeesCluster {
 		fmt.Fprintln(t, "Its Kubernetes API does not answer, so only its connected servers are shown.")
 	}
-	for _, p := range st.Problems {
+	if st.Agents != nil {
+		printSiteAgents(t, *st.Agents, now)
+		fmt.Fprint(t, "\nWhat follows is the last report of its servers.\n")
+	}
+	printSiteProblems(t, st.Problems, now)
+	if st.MoreProblems > 0 {
+		fmt.Fprintf(t, "\nand %d more; `cairnctl status --verbose` on a server of the site shows all\n", st.MoreProblems)
+	}
+	table.Printf(t, "\nNamespace\t%s\nLabels\t%s\n", s.Metadata.Namespace, labelsText(s.Metadata.Labels))
+	table.Printf(t, "Code\t%s\nLast backup\t%s\n", cell(s.Spec.Key.Code()), moment(st.LastBackup, now))
+	printSiteMachines(t, st.Report)
+	return t.Flush()
+}
+
+func printSiteProblems(t io.Writer, problems []fleet.Problem, now time.Time) {
+	for _, p := range problems {
 		where := ""
 		if p.Machine != "" {
 			where = " on " + cell(p.Machine)
@@ -30,13 +46,22 @@ func printSite(w io.Writer, s fleet.Site, now time.Time) error {
 			table.Printf(t, "  %s\n", p.Remedy)
 		}
 	}
-	if st.MoreProblems > 0 {
-		fmt.Fprintf(t, "\nand %d more; `cairnctl status --verbose` on a server of the site shows all\n", st.MoreProblems)
+}
+
+// printSiteAgents prints the agents that are connected by themselves, and their problems.
+func printSiteAgents(t io.Writer, r fleet.Report, now time.Time) {
+	var names []string
+	for _, m := range r.Machines {
+		names = append(names, cell(m.Name))
 	}
-	table.Printf(t, "\nNamespace\t%s\nLabels\t%s\n", s.Metadata.Namespace, labelsText(s.Metadata.Labels))
-	table.Printf(t, "Code\t%s\nLast backup\t%s\n", cell(s.Spec.Key.Code()), moment(st.LastBackup, now))
-	printSiteMachines(t, st.Report)
-	return t.Flush()
+	if r.MoreMachines > 0 {
+		names = append(names, fmt.Sprintf("%d more", r.MoreMachines))
+	}
+	table.Printf(t, "These agents reach no server, and are connected by themselves: %s.\n", strings.Join(names, ", "))
+	printSiteProblems(t, r.Problems, now)
+	if r.MoreProblems > 0 {
+		fmt.Fprintf(t, "\nand %d more; `cairnctl --site NAME --node AGENT status` shows all of an agent\n", r.MoreProblems)
+	}
 }
 
 func siteVerdict(s fleet.Site, now time.Time) string {
@@ -47,6 +72,8 @@ func siteVerdict(s fleet.Site, now time.Time) string {
 		return "has never connected: no site has used a token for this name."
 	case state == fleet.NeverSeen:
 		return "is approved, and has not reported yet. See `cairnctl status` in the shop."
+	case state == fleet.Offline && s.Status.Agents != nil:
+		return "is OFFLINE since " + moment(s.Status.Since, now) + "."
 	case state == fleet.Offline:
 		return "is OFFLINE since " + moment(s.Status.Since, now) + ". What follows is its last report."
 	default:

@@ -91,12 +91,15 @@ func Planned(s fleet.Site) bool {
 // Ignored reports whether the hub refuses a Site, which then has the hub's reason as its problem.
 func Ignored(s fleet.Site) bool { return State(s) == fleet.NeverSeen && len(s.Status.Problems) > 0 }
 
-// Problems returns the present problems of a site. Those in an offline site's last report may be long gone.
+// Problems returns the present problems of a site. Those in an offline site's last report may be long gone, so only its connected agents count.
 func Problems(s fleet.Site) []fleet.Problem {
-	if State(s) == fleet.Offline {
-		return nil
+	switch {
+	case State(s) != fleet.Offline:
+		return s.Status.Problems
+	case s.Status.Agents != nil:
+		return s.Status.Agents.Problems
 	}
-	return s.Status.Problems
+	return nil
 }
 
 // NeedsAttention reports whether somebody should look at a site.

@@ -28,6 +28,7 @@ type inspector interface {
 type collector struct {
 	inspector inspector
 	api       ownnode.Client
+	roster    func([]fleet.AgentID) *fleet.Roster // may be nil
 
 	mu  sync.Mutex // guards own, and inspector.Machine
 	own *own
@@ -73,15 +74,23 @@ func (c *collector) site(ctx context.Context) fleet.Report {
 // withNodes adds the other machines to the report of this one, which knows itself better than its Node does.
 func (c *collector) withNodes(ctx context.Context, alone fleet.Report) (fleet.Report, error) {
 	r := fleet.Report{SeesCluster: true, Machines: slices.Clone(alone.Machines), Problems: slices.Clone(alone.Problems)}
+	var agents []fleet.AgentID
 	err := ownnode.Nodes(ctx, c.api, url.Values{}, func(n node) bool {
 		if n.Metadata.Name == c.api.Name {
 			r.Machines[0].Address = cmp.Or(n.address(), r.Machines[0].Address)
 			return true
 		}
+		if id := n.agentID(); id != "" {
+			agents = append(agents, id)
+		}
 		m, problems := n.machine()
 		r.Machines, r.Problems = append(r.Machines, m), append(r.Problems, problems...)
 		return true
 	})
+	if err == nil && c.roster != nil {
+		slices.Sort(agents)
+		r.Roster = c.roster(agents)
+	}
 	return r, err
 }
 

@@ -64,7 +64,7 @@ func annotationOf(t *testing.T, name string, st status.Status) string {
 		close(written)
 	})
 	go NewMember(MemberOptions{Node: api, Log: slog.New(slog.DiscardHandler)}).
-		annotate(ctx, &collector{own: newOwn(t.TempDir(), name, "agent"), inspector: &fixed{status: st}})
+		annotate(ctx, &collector{own: newOwn(t.TempDir(), name, "agent"), inspector: &fixed{status: st}}, func(status.Status) {})
 	<-written
 	return patch.Metadata.Annotations[status.ReportAnnotation]
 }

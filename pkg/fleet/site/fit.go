@@ -31,6 +31,10 @@ func fit(r fleet.Report, size int) fleet.Report {
 	problems := inTurn(r.Problems)
 
 	room := size - frameBytes
+	if r.Roster != nil {
+		roster, _ := json.Marshal(r.Roster) // it has only texts and bytes
+		room -= len(`,"roster":`) + len(roster)
+	}
 	_, reserved := fitting(problems, room/2)
 	m, used := fitting(machines, room-reserved)
 	p, _ := fitting(problems, room-used)

@@ -50,10 +50,12 @@ type MemberOptions struct {
 }
 
 // Member is a server or an agent of a site. Each tells its Node what the hub wants to know of it, and a server keeps a link to the hub.
+// An agent keeps one while it reaches no server.
 type Member struct {
 	o       MemberOptions
-	site    atomic.Pointer[Site]  // nil until the server has its key
+	site    atomic.Pointer[Site]  // nil until the machine has its key
 	failure atomic.Pointer[error] // why it has none
+	linking atomic.Bool           // an agent wants a link
 }
 
 // NewMember returns a Member that does nothing until Run.
@@ -69,14 +71,40 @@ func (m *Member) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	if m.o.Server {
+		c.roster = m.roster
 		running.Go(func() { m.link(ctx, c.site) })
+		m.annotate(ctx, c, func(status.Status) {})
+		return
 	}
-	m.annotate(ctx, c)
+	o := orphan{link: func(ctx context.Context) {
+		m.o.Log.Warn("no server answers, so this agent links to the hub")
+		m.linking.Store(true)
+		m.link(ctx, func(ctx context.Context) fleet.Report { r, _ := c.machine(ctx); return r })
+		m.linking.Store(false)
+		m.site.Store(nil)
+		m.failure.Store(nil)
+	}}
+	defer o.stop()
+	m.annotate(ctx, c, func(st status.Status) { o.observe(ctx, st.Links, time.Now()) })
 }
 
-// Hub returns the state of the link, or nil on an agent.
+// roster returns nil if the server cannot read its keys. The hub then keeps what it knows.
+func (m *Member) roster(agents []fleet.AgentID) *fleet.Roster {
+	key, err := fleet.LoadKey(m.o.KeyFile, fleet.AsSite)
+	var r *fleet.Roster
+	if err == nil {
+		r, err = LoadRoster(m.o.Paths.Root, key.Fingerprint(), agents)
+	}
+	if err != nil {
+		m.o.Log.Warn("the hub does not learn of this site's agents", "error", err)
+		return nil
+	}
+	return r
+}
+
+// Hub returns the state of the link, or nil on an agent that needs none.
 func (m *Member) Hub() *status.Hub {
-	if !m.o.Server {
+	if !m.o.Server && !m.linking.Load() {
 		return nil
 	}
 	if s := m.site.Load(); s != nil {
@@ -88,18 +116,18 @@ func (m *Member) Hub() *status.Hub {
 	return &status.Hub{URL: m.o.Fleet.URL, State: status.HubConnecting}
 }
 
-// link waits until the server has its cluster's key, and keeps the link until ctx ends.
+// link waits until the machine has its key, and keeps the link until ctx ends.
 func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Report) {
 	root, gateway := m.o.Paths.Root, m.gateway()
 	report = gateway.noting(report)
 	info, _ := release.Load(filepath.Join(root, release.Path))    // a Hello does without the version
 	_ = retry.Until(ctx, firstRetry, 5*firstRetry, func() error { // it ends only with ctx
-		key, err := fleet.LoadKey(m.o.KeyFile, fleet.AsSite)
+		key, agent, err := m.credentials()
 		if err != nil {
 			return err
 		}
 		s, err := New(Options{
-			Key: key, URL: m.o.Fleet.URL, Token: m.o.Fleet.Token, Report: report, Proxy: http.ProxyFromEnvironment,
+			Key: key, Agent: agent, URL: m.o.Fleet.URL, Token: m.o.Fleet.Token, Report: report, Proxy: http.ProxyFromEnvironment,
 			Node: m.o.Node.Name, Serial: hardware.Read(root).Serial, Version: info.Version, Log: m.o.Log.With("to", "hub"),
 		})
 		if err != nil {
@@ -111,6 +139,16 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 		s.Run(linked)
 		return nil
 	}, func(err error, _ time.Duration) { m.failure.Store(&err) })
+}
+
+// credentials returns a server's key, or what an agent has in its place. Only a server could renew that.
+func (m *Member) credentials() (key fleet.Key, agent *Agent, err error) {
+	if m.o.Server {
+		key, err = fleet.LoadKey(m.o.KeyFile, fleet.AsSite)
+	} else {
+		agent, err = LoadAgent(m.o.Paths.Root)
+	}
+	return key, agent, err
 }
 
 // serveCommands lets the hub run commands through s. Its link must run until linked ends, a moment after ctx. The hub's users have a
@@ -125,8 +163,8 @@ func (m *Member) serveCommands(ctx context.Context, s *Site) (linked context.Con
 }
 
 // annotate keeps the machine's report in its Node until ctx ends. Each change is a write to the servers' flash, so it has the pace of
-// the link.
-func (m *Member) annotate(ctx context.Context, c *collector) {
+// the link. It shows each status that it reads to saw.
+func (m *Member) annotate(ctx context.Context, c *collector, saw func(status.Status)) {
 	var (
 		pace    pacer
 		text    []byte
@@ -136,11 +174,12 @@ func (m *Member) annotate(ctx context.Context, c *collector) {
 	// The pauses grow, so that a machine that has just booted is known soon.
 	for pause := firstRetry; retry.Pause(ctx, pause) == nil; pause = min(2*pause, fleet.ReportInterval) {
 		r, st := c.machine(ctx)
+		saw(st)
 		if st.Node == nil || !st.Node.Ready { // a boot has warnings that pass, and perhaps no API server
 			continue
 		}
 		if r = forNode(r); pace.admit(r, time.Now()) {
-			text, _ = json.Marshal(r) // it is tidy
+			text, _ = json.Marshal(annotation{r, identityOf(m.o.Paths.Root)}) // it is tidy
 			written = time.Time{}
 		}
 		if time.Since(written) < annotationAge {

@@ -15,6 +15,12 @@ import (
 // serverLabel marks the Node of a server. A kubelet cannot set it.
 const serverLabel = "node-role.kubernetes.io/control-plane"
 
+// annotation is what a machine keeps in its Node.
+type annotation struct {
+	fleet.Report `json:",inline"`
+	Identity     fleet.Fingerprint `json:"identity,omitempty"` // of the machine's own key
+}
+
 // node is the part of a Node that a report needs.
 type node struct {
 	Metadata struct {
@@ -57,6 +63,16 @@ func (n node) machine() (fleet.Machine, []fleet.Problem) {
 		problems[i] = tidyProblem(fleet.Problem{Problem: problems[i].Problem, Machine: m.Name})
 	}
 	return tidyMachine(m), problems
+}
+
+// agentID returns the ID under which the machine may link to the hub, or "". Whatever its annotation says, the ID has the Node's name.
+func (n node) agentID() fleet.AgentID {
+	var said annotation
+	_ = json.Unmarshal([]byte(n.Metadata.Annotations[status.ReportAnnotation]), &said) // as in machine
+	if _, isServer := n.Metadata.Labels[serverLabel]; isServer || said.Identity == "" {
+		return ""
+	}
+	return fleet.AgentIDOf(n.Metadata.Name, said.Identity)
 }
 
 func (n node) address() string {

@@ -26,6 +26,7 @@ const (
 //
 //	what differs from the last one sent                          it is sent
 //	a machine's readiness or version, the codes of its errors    at once
+//	the site's agents or CAs                                     at once
 //	other facts of a machine, warnings, objects                  at once, unless dailyBytes are used up
 //	only texts and times of problems                             the same, but at most once in wordingAge
 type pacer struct {
@@ -59,7 +60,7 @@ func (p *pacer) admit(r fleet.Report, now time.Time) bool {
 func digest(r fleet.Report) (d digests, size int) {
 	machines, _ := json.Marshal(r.Machines) // fit has made sure that it can be written
 	whole, _ := json.Marshal(r)
-	urgent := []string{fmt.Sprint(r.SeesCluster)}
+	urgent := []string{fmt.Sprint(r.SeesCluster, r.Roster)}
 	facts := []string{string(machines), fmt.Sprint(r.MoreMachines)}
 	for _, m := range r.Machines {
 		urgent = append(urgent, fmt.Sprintln(m.Name, m.Ready, m.Version))

@@ -28,9 +28,10 @@ import (
 // maxStanding bounds a Standing in bytes. Kubernetes allows an object more labels than anybody gives a shop.
 const maxStanding = 256 << 10
 
-// Options configure a Site. Key, URL, Token and Report are required.
+// Options configure a Site. URL, Token, Report, and Key or Agent are required.
 type Options struct {
 	Key   fleet.Key
+	Agent *Agent // makes it the link of an agent
 	URL   string // cairn.fleet.url
 	Token string // cairn.fleet.token
 	// Report returns what the server sees. The Site calls it at most once in each Interval, and only while the hub asks for reports.
@@ -48,7 +49,7 @@ type Options struct {
 	Log             *slog.Logger // default: none
 }
 
-// Site is the link of one server to its hub. Its methods may be called concurrently.
+// Site is the link of one machine to its hub. Its methods may be called concurrently.
 type Site struct {
 	// Mux answers the hub's requests. Add routes before Run.
 	Mux *http.ServeMux
@@ -71,15 +72,21 @@ func New(o Options) (*Site, error) {
 	if err != nil || t.Plain() {
 		return nil, errors.New("the hub's token must be K10HASH::ID:SECRET")
 	}
-	config, err := pinned(o.Key, fleet.Fingerprint(t.Pin))
-	if err != nil {
-		return nil, fmt.Errorf("the site's certificate: %w", err)
+	s := &Site{Mux: http.NewServeMux(), hub: status.Hub{URL: o.URL, State: status.HubConnecting}}
+	greeting := fleet.Hello{
+		Oldest: fleet.OldestProtocol, Newest: fleet.NewestProtocol, Node: cmp.Or(o.Node, "server"), Serial: cut(o.Serial, maxWord), Version: o.Version,
 	}
-	hello, _ := json.Marshal(fleet.Hello{ // it has only texts and numbers
-		Oldest: fleet.OldestProtocol, Newest: fleet.NewestProtocol, Token: t.ID + ":" + t.Secret,
-		Node: cmp.Or(o.Node, "server"), Serial: cut(o.Serial, maxWord), Version: o.Version,
-	})
-	s := &Site{Mux: http.NewServeMux(), code: o.Key.Fingerprint().Code(), hub: status.Hub{URL: o.URL, State: status.HubConnecting}}
+	var certificate tls.Certificate
+	if o.Agent != nil {
+		certificate, greeting.Agent = o.Agent.Certificate, &o.Agent.Identity
+	} else {
+		if certificate, err = o.Key.Certificate(); err != nil {
+			return nil, fmt.Errorf("the site's certificate: %w", err)
+		}
+		s.code, greeting.Token = o.Key.Fingerprint().Code(), t.ID+":"+t.Secret
+	}
+	config := pinned(certificate, fleet.Fingerprint(t.Pin))
+	hello, _ := json.Marshal(greeting) // it has only texts, numbers and bytes
 	s.Mux.HandleFunc("PUT "+fleet.StandingPath, s.putStanding)
 	s.Mux.Handle("GET "+fleet.ReportsPath, &reports{collect: o.Report, interval: cmp.Or(o.Interval, fleet.ReportInterval)})
 	o.Dialer.KeepAlive = -1
@@ -94,8 +101,7 @@ func New(o Options) (*Site, error) {
 var errWrongKey = errors.New("the other end lacks the key that the token names")
 
 // pinned returns a configuration whose handshake succeeds only with the hub's key. No date and no name counts.
-func pinned(own fleet.Key, hub fleet.Fingerprint) (*tls.Config, error) {
-	certificate, err := own.Certificate()
+func pinned(certificate tls.Certificate, hub fleet.Fingerprint) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate},
 		InsecureSkipVerify: true, // VerifyConnection takes the place of the CAs
@@ -105,7 +111,7 @@ func pinned(own fleet.Key, hub fleet.Fingerprint) (*tls.Config, error) {
 			}
 			return nil
 		},
-	}, err
+	}
 }
 
 // Run keeps the link until ctx ends.

@@ -171,9 +171,6 @@ func (k *link) introduce(r *http.Request) (err error) {
 	if r.URL.Path != fleet.LinkPath || !tunnel.Asks(r) {
 		return refuse(http.StatusNotFound, "this port of a Cairn hub serves only the links of sites")
 	}
-	if k.key, err = fleet.PeerOf(k.conn.ConnectionState()); err != nil {
-		return refuse(http.StatusBadRequest, "%v", err)
-	}
 	var hello fleet.Hello
 	if json.Unmarshal([]byte(r.Header.Get(fleet.HelloHeader)), &hello) != nil || hello.Oldest > hello.Newest {
 		return refuse(http.StatusBadRequest, "the header %s is not valid", fleet.HelloHeader)
@@ -189,11 +186,21 @@ func (k *link) introduce(r *http.Request) (err error) {
 	if k.node == "" {
 		return refuse(http.StatusBadRequest, "the header %s names no node", fleet.HelloHeader)
 	}
+	if hello.Agent != nil {
+		k.claim, err = claimOf(k.conn.ConnectionState().PeerCertificates, k.node, *hello.Agent)
+		return err
+	}
+	if k.key, err = fleet.PeerOf(k.conn.ConnectionState()); err != nil {
+		return refuse(http.StatusBadRequest, "%v", err)
+	}
 	return nil
 }
 
 // admit gives a link to its Site, or lets it wait.
 func (h *Hub) admit(ctx context.Context, k *link) error {
+	if k.claim != nil {
+		return h.admitAgent(k)
+	}
 	if err := h.redeem(ctx, k); err != nil {
 		return err
 	}

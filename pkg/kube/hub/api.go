@@ -125,16 +125,25 @@ func (h *Hub) summaries(c caller, r *http.Request) (fleet.SummaryList, error) {
 		return name != "" && s.Metadata.Name != name || !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
 	})
 	for i := range all {
-		report := &all[i].Status.Report
-		var codes []fleet.Problem
-		for _, p := range report.Problems {
-			if !slices.ContainsFunc(codes, func(have fleet.Problem) bool { return have.Code == p.Code }) {
-				codes = append(codes, fleet.Problem{Problem: problem.Problem{Code: p.Code, Severity: p.Severity}})
-			}
+		st := &all[i].Status
+		st.Report, st.Admission = summary(st.Report), fleet.Admission{}
+		if st.Agents != nil {
+			st.Agents = new(summary(*st.Agents))
 		}
-		report.Machines, report.Problems = nil, codes
 	}
 	return fleet.SummaryList{Sites: all}, nil
+}
+
+// summary returns r without machines, and with each code once.
+func summary(r fleet.Report) fleet.Report {
+	var codes []fleet.Problem
+	for _, p := range r.Problems {
+		if !slices.ContainsFunc(codes, func(have fleet.Problem) bool { return have.Code == p.Code }) {
+			codes = append(codes, fleet.Problem{Problem: problem.Problem{Code: p.Code, Severity: p.Severity}})
+		}
+	}
+	r.Machines, r.Problems = nil, codes
+	return r
 }
 
 // serveMetrics has the sites of the summaries, so a region's Prometheus sees only that region.

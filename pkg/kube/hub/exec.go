@@ -52,6 +52,11 @@ func serveNodes(w http.ResponseWriter, r *http.Request, v visit) {
 	list, err := v.askNodes(r.Context())
 	v.hub.mu.Lock()
 	linked := slices.Collect(maps.Keys(v.site.links))
+	for _, a := range v.site.agents {
+		if a.link != nil {
+			linked = append(linked, a.link.node)
+		}
+	}
 	v.hub.mu.Unlock()
 	switch {
 	case errors.Is(err, ErrNoLink) && len(linked) == 0:

@@ -5,6 +5,7 @@
 //	definitions          what it needs in the cluster
 //	accept, link         a connection, from its handshake to its end
 //	sites, applicants    who has which key and name, and who waits
+//	agents               the links of agents that reach no server
 //	report, status       from hostile text to a Site's status; writer stores that
 //	tokens, approve, api what people ask
 //	reach                who may reach a site, and at which level
@@ -70,6 +71,7 @@ type state struct {
 	sites      map[siteID]*site
 	byName     map[string]*site // without those that are refused
 	byKey      map[fleet.Fingerprint]*site
+	byCA       map[fleet.Fingerprint][]*site
 	revision   string // the newest resourceVersion of a Site
 	room       int    // of each report, when shorten last looked
 	applicants map[fleet.Fingerprint]*applicant
@@ -144,6 +146,7 @@ func (h *Hub) reset(own net.Addr) {
 	defer h.mu.Unlock()
 	h.state = state{
 		began: time.Now(), room: fleet.MaxReport, sites: map[siteID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
+		byCA:       map[fleet.Fingerprint][]*site{},
 		applicants: map[fleet.Fingerprint]*applicant{}, tokens: map[string]storedToken{}, unwritten: map[siteID]error{},
 		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[siteID](time.Second, time.Minute)),
 	}

@@ -38,12 +38,13 @@ var linkConfig = &http.HTTP2Config{
 	SendPingTimeout: 75 * time.Second, PingTimeout: 20 * time.Second, WriteByteTimeout: time.Minute,
 }
 
-// link is the connection of one server of a site.
+// link is the connection of one server or agent of a site.
 type link struct {
 	conn                  *tls.Conn
 	meter                 *meteredConn
 	address               netip.Addr
 	key                   fleet.Fingerprint
+	claim                 *claim // of an agent, which has no key
 	protocol              int
 	token                 string // ID:SECRET
 	node, serial, version string
@@ -192,6 +193,13 @@ func (h *Hub) readReports(ctx context.Context, k *link) error {
 		if json.Unmarshal(lines.Bytes(), &r) != nil {
 			return errors.New("its report is not valid")
 		}
+		if k.claim != nil {
+			h.recordAgent(k, new(cleanReport(r)))
+			continue
+		}
+		if r.Roster != nil {
+			h.recordRoster(k, *r.Roster)
+		}
 		h.record(k, cleanReport(r))
 	}
 	return fmt.Errorf("read reports: %w", cmp.Or(lines.Err(), io.EOF))
@@ -199,6 +207,9 @@ func (h *Hub) readReports(ctx context.Context, k *link) error {
 
 // leave forgets a link that has ended.
 func (h *Hub) leave(k *link, why error) {
+	if k.claim != nil {
+		h.recordAgent(k, nil)
+	}
 	h.mu.Lock()
 	s, ready := k.site, h.ready
 	if s != nil {
@@ -246,5 +257,5 @@ func (s *site) clientOf(node string) *http.ClientConn {
 	if i := slices.IndexFunc(nodes, func(n string) bool { return s.links[n] != nil && s.links[n].client != nil }); i >= 0 {
 		return s.links[nodes[i]].client
 	}
-	return nil
+	return s.agentClient(node)
 }

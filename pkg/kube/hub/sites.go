@@ -65,8 +65,9 @@ type site struct {
 	status   fleet.SiteStatus // as it is to be stored; replaced, and never changed in place
 	links    links
 	reports  map[string]*heard // by node
-	lost     time.Time         // when a link last ended that had reported
-	arrivals *rate.Limiter     // of links
+	agents   map[fleet.AgentID]*agent
+	lost     time.Time     // when a link last ended that had reported
+	arrivals *rate.Limiter // of links
 	writes   *rate.Limiter
 }
 
@@ -191,7 +192,7 @@ func (h *Hub) observe(o *storedSite, deleted bool) {
 func (h *Hub) add(o *storedSite) *site {
 	s := &site{
 		id: o.id(), stored: o, refused: o.refused() || h.byName[o.Name] != nil || h.byKey[o.key] != nil, links: links{},
-		status:   fleet.SiteStatus{State: fleet.NeverSeen, Key: o.key},
+		status: fleet.SiteStatus{State: fleet.NeverSeen, Key: o.key}, agents: map[fleet.AgentID]*agent{},
 		arrivals: rate.NewLimiter(rate.Every(5*time.Second), 3*maxLinks), writes: rate.NewLimiter(rate.Every(writeInterval), writeBurst),
 	}
 	h.sites[s.id] = s
@@ -202,6 +203,8 @@ func (h *Hub) add(o *storedSite) *site {
 	}
 	if o.judged() {
 		s.status = o.status
+		s.status.Agents = nil // their links have ended
+		h.setAdmission(s, o.status.Admission)
 	}
 	if h.byName[o.Name] = s; o.key != "" {
 		h.byKey[o.key] = s
@@ -223,6 +226,7 @@ func (h *Hub) remove(s *site) {
 		delete(h.byName, s.id.name)
 		delete(h.byKey, s.stored.key)
 	}
+	h.setAdmission(s, fleet.Admission{})
 	s.links.end("its Site was deleted, or has another key")
 }
 

@@ -96,15 +96,16 @@ func (s *site) reporters() []string {
 func (h *Hub) refresh(s *site, now time.Time) {
 	switch {
 	case len(s.reports) > 0:
-		since := s.status.Since
+		since, admission := s.status.Since, s.status.Admission
 		if !online(s.status.State) {
 			since = cleanTime(now)
 		}
 		s.status = statusOf(merge(s.reporters(), s.reports), roomFor(len(h.sites)))
-		s.status.Key, s.status.Since = s.stored.key, since
+		s.status.Key, s.status.Since, s.status.Admission = s.stored.key, since, admission
 	case h.isOffline(s, now):
 		s.status.State, s.status.Since = fleet.Offline, cleanTime(cmp.Or(s.lost, h.began))
 	}
+	s.status.Agents = s.agentsReport(roomFor(len(h.sites)) / 2)
 	h.enqueue(s)
 }
 
