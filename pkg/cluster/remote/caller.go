@@ -45,10 +45,16 @@ func Lower(a, b Level) Level {
 	return Highest(func(l Level) bool { return a.Includes(l) && b.Includes(l) })
 }
 
-// Input returns the standard input of c's command. Only admin has commands that read one, and no other level may fill the disk.
+// maxKeyFile bounds the input of the level operate, in bytes. So much stays in a machine's memory.
+const maxKeyFile = 64 << 10
+
+// Input returns the standard input of c's command. Only admin may fill the disk. Operate sends at most the key of a backup.
 func (c Caller) Input(r *http.Request) io.ReadCloser {
-	if c.Level != Admin {
-		return http.NoBody
+	switch c.Level {
+	case Admin:
+		return r.Body
+	case Operate:
+		return http.MaxBytesReader(nil, r.Body, maxKeyFile)
 	}
-	return r.Body
+	return http.NoBody
 }

@@ -43,12 +43,12 @@ func TestCommandsOfAHostileHub(t *testing.T) {
 		status             int
 		want               string
 	}{
-		{"operate", down, "", "", "ana", "admin", 200, "here /exec [version] {fleet:ana operate} <>"},
+		{"operate", down, "", "", "ana", "admin", 200, "here /exec [version] {fleet:ana operate} <input>"},
 		{"operate", down, "", "server", "ana", "view", 200, "here /exec [version] {fleet:ana view} <>"},
 		{"view", nil, "", "server", "ana", "operate", 200, "{fleet:ana view} <>"},
 		{"admin", down, "", "", "ana", "admin", 200, "{fleet:ana admin} <input>"},
 		{"operate", up, "", "till", "system:admin", "admin", 200,
-			"relay " + remote.NodesPath + "/till/exec [version] {fleet:system:admin operate} <> as [fleet:system:admin]."},
+			"relay " + remote.NodesPath + "/till/exec [version] {fleet:system:admin operate} <input> as [fleet:system:admin]."},
 		{"admin", up, "", "till", "ana", "admin", 200, "{fleet:ana admin} <input>"},
 		{"operate", up, "", "../../../../api/v1/namespaces/a/pods/b", "ana", "admin", 400, "no machine"},
 		{"operate", up, "", "..", "ana", "admin", 400, "no machine"},
