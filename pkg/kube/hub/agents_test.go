@@ -85,6 +85,9 @@ func (h *testHub) agentLinks(node string, identity *certified, chain ...*certifi
 }
 
 func TestAgents(t *testing.T) {
+	if apiservertest.Delegated(t) {
+		return
+	}
 	api := apiservertest.Start(t)
 	h := startHub(t, api, 0, 0)
 	newKey := func() *certified { return certify(t, nil, nil, "key") }

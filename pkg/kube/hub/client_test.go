@@ -54,6 +54,9 @@ func (h *testHub) clientFor(who string, groups ...string) client.Client {
 
 // TestRegionOfTheManual does what fleet.md and prometheus.md say, by the client of cairnctl, as a user who has only a region.
 func TestRegionOfTheManual(t *testing.T) {
+	if apiservertest.Delegated(t) {
+		return
+	}
 	ctx, api := t.Context(), apiservertest.Start(t, apiservertest.User{Name: "nora"})
 	h, kube := startHub(t, api, 0, 0), api.Client(t, admin)
 	_, err := kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "north"}}, metav1.CreateOptions{})

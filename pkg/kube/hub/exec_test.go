@@ -48,6 +48,9 @@ func (h *testHub) runsCommands(shop, node string, seesCluster bool) {
 }
 
 func TestCommands(t *testing.T) {
+	if apiservertest.Delegated(t) {
+		return
+	}
 	ctx, api := t.Context(), apiservertest.Start(t)
 	h, kube := startHub(t, api, 0, 0), api.Client(t, admin)
 	_, err := kube.CoreV1().Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "north"}}, metav1.CreateOptions{})
