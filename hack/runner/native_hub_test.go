@@ -84,6 +84,7 @@ func TestNativeHub(t *testing.T) {
 	fails(t, hub, "cairnctl fleet status shop-0421", `(?s)prices\.yaml\.txt.*kiosk +server .* 192\.168\.1\.10`)
 	shows(t, hub, "kubectl get sites -l ring=pilot --no-headers", `^shop-0421 +Unhealthy .*`+regexp.QuoteMeta(builtImage(t).Release.Version))
 	answers(t, hub, "cairnctl fleet waiting", `^No site waits`)
+	commandsReachServer(t, hub, "shop-0421", "kiosk")
 
 	answers(t, hub, "cairnctl fleet remove shop-0421", `is removed`)
 	fails(t, hub, "kubectl get site shop-0421", `NotFound`)
@@ -114,6 +115,7 @@ func TestNativeFleet(t *testing.T) {
 	}
 	shows(t, hub, "cairnctl fleet status", `^3 sites: 3 healthy`)
 	shows(t, hub, "cairnctl fleet status station", `(?s)region=south.*station +server +yes.*station-till +agent +yes`)
+	commandsReachAgent(t, hub, "station", "station-till")
 	if log, err := os.ReadFile(filepath.Join(proxyDir, "tinyproxy.log")); !regexp.MustCompile(`CONNECT 10\.88\.0\.233:443`).Match(log) {
 		t.Errorf("the proxy's log lacks the link: %v\n%s", err, log)
 	}
