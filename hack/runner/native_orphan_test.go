@@ -51,8 +51,7 @@ run_cmd:
 	t.Log(does(t, hub, "cairnctl fleet status creamery || true"))
 	fails(t, hub, withKey+" --force", `needs the level admin`)
 
-	does(t, hub, "nohup "+withKey+" >/var/tmp/restore.log 2>&1 </dev/null &") // it takes minutes
-	shows(t, hub, "cat /var/tmp/restore.log", `The machine reboots now`)
+	answers(t, hub, withKey, `The machine reboots now`)
 	f.rebooted("creamery-till")
 	shows(t, f.at("creamery-till"), inPod("deploy/sales", "cat /data/sold"), `^12 rolls$`)
 	restored := awaitSite(within(t, patience(hub)), t, hub, "creamery", func(s sites.SiteStatus) bool { return s.State != sites.Offline && s.Agents == nil })
