@@ -32,7 +32,7 @@ packages=(
 )
 case " $* " in *" arm"* | *" all "* | " test "*) packages+=( # for ARM
 	bsdextrautils gcc-{aarch64-linux-gnu,arm-linux-gnueabihf} libc6-dev-{arm64,armhf}-cross qemu-efi-aarch64 u-boot-qemu
-) ;;& " test "* | " deps all "*) packages+=(cryptsetup-bin swtpm tang) ;; esac
+) ;;& " test "* | " deps all "*) packages+=(chromium cryptsetup-bin swtpm tang) ;; esac
 
 say() { printf '==> %s\n' "$*"; }
 fail() { printf 'build.sh: %s\n' "$*" >&2; exit 1; }

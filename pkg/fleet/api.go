@@ -11,6 +11,8 @@ const (
 	// SummariesPath answers GET with a SummaryList, and takes labelSelector and name. It has the Sites of the namespaces in which the
 	// caller may list Sites, and is much quicker than such a list.
 	SummariesPath = hubPath + "/summaries"
+	// PagePath answers GET with the HTML of package page. It has the same Sites, and the applicants if the caller may list them.
+	PagePath = hubPath + "/page"
 	// ApplicantsPath answers GET with an ApplicantList.
 	ApplicantsPath = hubPath + "/applicants"
 	// ApprovalsPath answers a POST of an Approval with the Site.

@@ -53,6 +53,11 @@ func (c Client) Overview(ctx context.Context, selector string, now time.Time) (o
 	return overview.Of(sites, waiting, now), nil
 }
 
+// CheckPage returns why the user cannot get the hub's page, or nil.
+func (c Client) CheckPage(ctx context.Context) error {
+	return c.do(ctx, kubeclient.Request{Path: fleet.PagePath}, nil)
+}
+
 // Site returns a site with its whole status.
 func (c Client) Site(ctx context.Context, name string) (site fleet.Site, err error) {
 	found, err := c.Find(ctx, name)

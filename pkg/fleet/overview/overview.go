@@ -71,7 +71,7 @@ func Of(sites []fleet.Site, waiting []fleet.Applicant, now time.Time) Overview {
 		case fleet.Offline:
 			o.Offline = append(o.Offline, Absence{s.Metadata.Name, s.Status.Since})
 		}
-		o.Backups.count(s.Status.LastBackup, now)
+		o.Backups.count(BackupAgeOf(s, now))
 	}
 	slices.SortStableFunc(o.Offline, func(a, b Absence) int { return b.Since.Compare(a.Since) })
 	return o
@@ -112,16 +112,42 @@ func Versions(s fleet.Site) []string {
 	return slices.Compact(all)
 }
 
-func (b *Backups) count(last, now time.Time) {
+// BackupAge is a class of Backups.
+type BackupAge string
+
+// The classes.
+const (
+	WithinDay  BackupAge = "day"
+	WithinWeek BackupAge = "week"
+	Older      BackupAge = "older"
+	NoBackup   BackupAge = "none"
+)
+
+// BackupAgeOf returns the class of a site's last backup. It is empty for a site that has not reported.
+func BackupAgeOf(s fleet.Site, now time.Time) BackupAge {
 	const day = 25 * time.Hour // a daily backup takes its time
-	switch age := now.Sub(last); {
-	case last.IsZero():
-		b.None++
+	switch age := now.Sub(s.Status.LastBackup); {
+	case State(s) == fleet.NeverSeen:
+		return ""
+	case s.Status.LastBackup.IsZero():
+		return NoBackup
 	case age <= day:
-		b.Day++
+		return WithinDay
 	case age <= 7*24*time.Hour:
+		return WithinWeek
+	}
+	return Older
+}
+
+func (b *Backups) count(age BackupAge) {
+	switch age {
+	case NoBackup:
+		b.None++
+	case WithinDay:
+		b.Day++
+	case WithinWeek:
 		b.Week++
-	default:
+	case Older:
 		b.Older++
 	}
 }

@@ -44,6 +44,7 @@ func (h *Hub) Wrap(next http.Handler, rights authorizer.UnconditionalAuthorizer)
 	}
 	handle("GET "+fleet.SummariesPath, func(c caller, r *http.Request) (any, error) { return h.summaries(c, r) })
 	handle("GET "+fleet.ApplicantsPath, func(caller, *http.Request) (any, error) { return fleet.ApplicantList{Applicants: h.Applicants()}, nil })
+	handle("GET "+fleet.PagePath, h.servePage)
 	handle("GET "+metrics.Path, h.serveMetrics)
 	mux.Handle(reachPattern(fleet.Proxy)+"/{path...}", h.reach(rights, fleet.Proxy, serveProxy))
 	handle("POST "+fleet.ApprovalsPath, h.serveApproval)
@@ -115,15 +116,20 @@ func (c caller) lister() func(namespace string) bool {
 	}
 }
 
+// visibleSites returns the Sites that the caller may list, and that have the labels and the name. An empty name matches all.
+func (h *Hub) visibleSites(c caller, selector labels.Selector, name string) []fleet.Site {
+	visible := c.lister()
+	return slices.DeleteFunc(h.Sites(), func(s fleet.Site) bool {
+		return name != "" && s.Metadata.Name != name || !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
+	})
+}
+
 func (h *Hub) summaries(c caller, r *http.Request) (fleet.SummaryList, error) {
 	selector, err := labels.Parse(r.URL.Query().Get("labelSelector"))
 	if err != nil {
 		return fleet.SummaryList{}, refuse(http.StatusBadRequest, "the label selector: %v", err)
 	}
-	visible, name := c.lister(), r.URL.Query().Get("name")
-	all := slices.DeleteFunc(h.Sites(), func(s fleet.Site) bool {
-		return name != "" && s.Metadata.Name != name || !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
-	})
+	all := h.visibleSites(c, selector, r.URL.Query().Get("name"))
 	for i := range all {
 		st := &all[i].Status
 		st.Report, st.Admission = summary(st.Report), fleet.Admission{}

@@ -89,12 +89,12 @@ metadata: {name: "cairn:fleet-metrics"}
 rules:
 - {apiGroups: [hub.cairn-os.io], resources: [metrics], verbs: [list]}
 ---
-# Everybody may ask for summaries, and gets those of the Sites that they may list.
+# Everybody may ask for the summaries and the page, and gets the Sites that they may list.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "cairn:fleet-summaries"}
 rules:
-- {apiGroups: [hub.cairn-os.io], resources: [summaries], verbs: [list]}
+- {apiGroups: [hub.cairn-os.io], resources: [summaries, page], verbs: [list]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -190,6 +190,7 @@ func testRegions(t *testing.T, api *apiservertest.Server) {
 	if all := summaries.Sites; len(all) != 1 || all[0].Metadata.Name != "older" {
 		t.Errorf("the team sees %+v", all)
 	}
+	h.checkPage()
 	must(t, h.put("team", "north", "theirs", "same name"))
 	must(t, h.put("team", "north", "same-key", "theirs"))
 	h.stores("north", "theirs", fleet.NeverSeen, problem.SiteConflict)
