@@ -34,7 +34,7 @@ func TestGenerations(t *testing.T) {
 		code int
 		want string
 	}{
-		{"generations", exitOK, fmt.Sprintf("2           2027-01-15 08:00:00  0.1.0    %d       3 lines\n", release.ConfigSchema)},
+		{"generations", exitOK, fmt.Sprintf("2           2027-01-15 08:00:00  0.1.0    %-8d3 lines\n", release.ConfigSchema)},
 		{"generations", exitOK, "cannot be read by this release"},
 		{"show 2", exitOK, "hostname = b\ncairn.token = (secret)\n"},
 		{"show", exitFailed, "the newer release 0.9.0"},
