@@ -83,6 +83,8 @@ var formats = []format{
 		{"report", "pkg/boot/status", "ReportAnnotation"},
 		{"annotation", "pkg/fleet/site", "annotation"},
 		{"site", "pkg/fleet", "Group Resource Site"},
+		{"rollout", "pkg/fleet", "RolloutResource Everywhere Rollout"},
+		{"upgrade", "pkg/fleet/site", "hubUpgrade attemptAnnotation"},
 		{"api", "pkg/fleet", "HubGroup SummariesPath ApplicantsPath ApprovalsPath TokensPath"},
 		{"summaries", "pkg/fleet", "SummaryList"},
 		{"applicants", "pkg/fleet", "ApplicantList"},
@@ -192,9 +194,9 @@ var notFormats = map[string]string{
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, OCI, LUKS or Tang defines it": `
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
-		pkg/fleet/client.*ubeconfig* pkg/fleet/site.node pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
+		pkg/fleet/client.*ubeconfig* pkg/fleet/site.node pkg/fleet/site.Upgrader.apply pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
-	"it reads a part of another format":       "pkg/backup/stage.Access.add",
+	"it reads a part of another format":       "pkg/backup/stage.Access.add pkg/fleet/site.upgrade*",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",
 	"it counts the entries of another format": "pkg/backup.checkHeaderSize",
 }

@@ -171,6 +171,8 @@ var alertCases = []alertCase{
 		`cairn_site_online{` + siteB + `}`:              "1x30 0x5 1x34",
 	}, 61, 71, `severity="warning", ` + siteA},
 	{"CairnSitesWaiting", series{`cairn_hub_waiting_sites`: "1x29 0 1x30 2x38 0"}, 91, 101, `severity="warning"`},
+	{"CairnRolloutStopped", series{`cairn_rollout_stopped{rollout="release", rollout_namespace="north"}`: "0 1x9 0"},
+		6, 11, `severity="warning", rollout="release", rollout_namespace="north"`},
 }
 
 // test returns c in the format of "promtool test rules".

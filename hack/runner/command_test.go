@@ -124,7 +124,7 @@ func (want expectation) await(ctx context.Context, h host, query string) (out st
 var (
 	// harmless matches what only looks like a change.
 	harmless = regexp.MustCompile(`[^;&|]*--dry-run[^;&|]*|\d?>&\d|\d?> ?/dev/null|` +
-		`cairnctl (--(site|node|kubeconfig) \S+ )*(status|version|logs|(cluster|store|upgrade|fleet) status|fleet (waiting|token list)|config (show|generations|diff|check)|token show|\w+ list|(volumes|firmware)( -o json)? ?($|[;|]))`)
+		`cairnctl (--(site|node|kubeconfig) \S+ )*(status|version|logs|(cluster|store|upgrade|fleet( rollout)?) status|fleet (waiting|token list)|config (show|generations|diff|check)|token show|\w+ list|(volumes|firmware)( -o json)? ?($|[;|]))`)
 	changing = regexp.MustCompile(`cairnctl \S+|\bhelm (install|upgrade|uninstall|push)|\b(rm|mv|cp|touch|mkdir|mount|kill) |> ?[/$]|` +
 		`kubectl [^;&|]*\b(apply|create|delete|patch|replace|label|annotate|expose|run|scale|taint|cordon|uncordon|drain) `)
 )

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net/url"
 	"os"
 	"os/exec"
@@ -169,12 +170,15 @@ func (s *fleetSpec) upgrades(t *testing.T, built *image.Output, further string) 
 // exitReboot is how the init of a machine in namespaces says that it wants to be started again.
 const exitReboot = 3
 
-// keepOn starts machines again that restart, until the test ends.
-func (f *fleet) keepOn() {
+// keepOn starts machines again that restart, until the test ends. Without names those are all.
+func (f *fleet) keepOn(names ...string) {
 	ctx := f.t.Context() // over before the cleanups
 	var all sync.WaitGroup
 	f.t.Cleanup(all.Wait)
-	for name := range f.specs {
+	if len(names) == 0 {
+		names = slices.Collect(maps.Keys(f.specs))
+	}
+	for _, name := range names {
 		m := f.machine(name)
 		all.Go(func() {
 			for {

@@ -22,8 +22,11 @@ const (
 )
 
 // SummaryList has Sites by name. Their status has no machines, and its problems have only code and severity, each code once.
+// Its turns have only their states.
 type SummaryList struct {
 	Sites []Site `json:"sites"`
+	// Rollouts are all that the caller may list, whatever the query selects.
+	Rollouts []Rollout `json:"rollouts,omitempty"`
 }
 
 // Applicant is a site that waits for its approval.

@@ -21,9 +21,11 @@ const (
 	StandingPath = "/standing"
 	ReportsPath  = "/reports"
 
-	// MaxReport bounds a Report in bytes, and ReportInterval is the least time between two.
+	// MaxReport bounds a Report in bytes, and ReportInterval is the time between two. A site that follows an Order may be
+	// ReportBurst reports ahead, so that the hub hears of a restart before it happens.
 	MaxReport      = 16 << 10
 	ReportInterval = time.Minute
+	ReportBurst    = 4
 )
 
 // Hello is what a machine says of itself when it asks for a link.
@@ -44,6 +46,7 @@ type Standing struct {
 	Protocol int               `json:"protocol"`       // the version that the link speaks
 	Name     string            `json:"name,omitempty"` // empty while the site waits for its approval
 	Labels   map[string]string `json:"labels,omitempty"`
+	Order    Order             `json:"order,omitzero"`
 }
 
 // Report is what one server sees of its site.
@@ -53,8 +56,9 @@ type Report struct {
 	Machines    []Machine `json:"machines"`           // by name
 	Problems    []Problem `json:"problems,omitempty"` // errors and warnings, the gravest first
 	// MoreMachines and MoreProblems count what MaxReport has left no room for.
-	MoreMachines int `json:"moreMachines,omitempty"`
-	MoreProblems int `json:"moreProblems,omitempty"`
+	MoreMachines int     `json:"moreMachines,omitempty"`
+	MoreProblems int     `json:"moreProblems,omitempty"`
+	Answers      Answers `json:"answers,omitzero"`
 	// Roster is only on the link, and only with SeesCluster.
 	Roster *Roster `json:"roster,omitempty"`
 }

@@ -57,6 +57,8 @@ type SiteStatus struct {
 	Report     `json:",inline"`
 	// Agents has the agents that are connected by themselves now, and their problems. It changes nothing above.
 	Agents *Report `json:"agents,omitempty"`
+	// Turns has one for each Rollout that has given the site its order.
+	Turns []Turn `json:"turns,omitempty"`
 	// Admission says which agents may connect.
 	Admission Admission `json:"admission,omitzero"`
 }

@@ -28,6 +28,7 @@ func printSite(w io.Writer, s fleet.Site, now time.Time) error {
 	}
 	table.Printf(t, "\nNamespace\t%s\nLabels\t%s\n", s.Metadata.Namespace, labelsText(s.Metadata.Labels))
 	table.Printf(t, "Code\t%s\nLast backup\t%s\n", cell(s.Spec.Key.Code()), moment(st.LastBackup, now))
+	printTurns(t, st.Turns)
 	printSiteMachines(t, st.Report)
 	return t.Flush()
 }

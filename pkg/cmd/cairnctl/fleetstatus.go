@@ -21,8 +21,8 @@ import (
 const fleetStatusLong = `Sum up the sites that you may see: their problems by code, who is offline, versions, the age of backups, and the sites that wait.
 That fits one screen. With NAME, show that site's machines, and its problems with their remedies.
 
-The exit code is 1 if somebody should look: a site is offline, has an error, has not reported since its approval, or waits for one.
-Warnings do not count. With --selector, waiting sites are left out, because they have no labels.`
+The exit code is 1 if somebody should look: a site is offline, has an error, has not reported since its approval, or waits for one;
+or a rollout has stopped. Warnings do not count. With --selector, waiting sites are left out, because they have no labels.`
 
 // What the plain overview lists at most, so that it fits a screen of 24 lines and 80 columns.
 const briefCodes, briefOffline, briefWidth = 6, 4, 80
@@ -142,10 +142,10 @@ func printOmitted(t io.Writer, n int) {
 	}
 }
 
-// printFleetFacts prints a row for each of versions, backups, and the sites that have not reported or wait.
+// printFleetFacts prints a row for each of versions, backups, unfinished rollouts, and the sites that have not reported or wait.
 func printFleetFacts(t io.Writer, o overview.Overview) {
 	const width = briefWidth - len("Never seen  ")
-	var versions, backups, codes []string
+	var versions, backups, codes, rollouts []string
 	for _, g := range o.Versions {
 		versions = append(versions, fmt.Sprintf("%s (%d)", cell(g.Version), g.Sites))
 	}
@@ -160,10 +160,15 @@ func printFleetFacts(t io.Writer, o overview.Overview) {
 	for _, a := range o.Waiting {
 		codes = append(codes, a.Code)
 	}
+	for _, r := range o.Rollouts {
+		if total := r.Status.Total(); total[fleet.TurnDone] < total.Sites() || r.Status.Phase != fleet.RolloutDone {
+			rollouts = append(rollouts, fmt.Sprintf("%s %s (%d/%d)", cell(r.Metadata.Name), strings.ToLower(cell(string(r.Status.Phase))), total[fleet.TurnDone], total.Sites()))
+		}
+	}
 	gap := "\n"
 	for _, row := range [][2]string{
 		{"Never seen", counted(o.NeverSeen, width)}, {"Versions", fitted(versions, width)}, {"Backups", strings.Join(backups, ", ")},
-		{"Waiting", counted(codes, width)},
+		{"Rollouts", fitted(rollouts, width)}, {"Waiting", counted(codes, width)},
 	} {
 		if row[1] != "" {
 			table.Printf(t, gap+"%s\t%s\n", row[0], row[1])

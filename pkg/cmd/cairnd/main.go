@@ -103,7 +103,7 @@ func run(ctx context.Context, stderr io.Writer, args []string) error {
 		}
 		opt.Fleet = site.NewMember(site.MemberOptions{
 			Fleet: cfg.Cairn.Fleet, Server: role == membership.Server, KeyFile: atrest.Path, Node: opt.OwnNode(), Paths: inspect.OwnPaths(), Log: opt.Log,
-			StartRunner: commands.Start, Cluster: cluster, TLSDir: tlsDir,
+			StartRunner: commands.Start, Cluster: cluster, TLSDir: tlsDir, Window: cfg.Cairn.Upgrade.Window,
 		})
 	}
 	m, err := machine.New(opt)

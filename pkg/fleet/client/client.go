@@ -20,6 +20,9 @@ import (
 // sitesAPI is the group and version of Sites.
 const sitesAPI = "/apis/" + fleet.Group + "/v1"
 
+// noSites is a selector that matches none.
+const noSites = "a,!a"
+
 // Client calls a hub with the rights of one user. Its methods return ErrNoHub, a *Refusal, or an error that wraps remote.ErrUnreachable.
 type Client struct{ API kubeclient.Client }
 
@@ -40,17 +43,18 @@ func summariesRequest(selector string) kubeclient.Request {
 
 // Overview sums up the Summaries. It has the applicants only without a selector, and only if the user may list them.
 func (c Client) Overview(ctx context.Context, selector string, now time.Time) (overview.Overview, error) {
-	sites, err := c.Summaries(ctx, selector)
+	var list fleet.SummaryList
+	err := c.do(ctx, summariesRequest(selector), &list)
 	if err != nil {
 		return overview.Overview{}, err
 	}
 	var waiting []fleet.Applicant
 	if selector == "" {
-		if waiting, err = c.Applicants(ctx); err != nil && !forbidden(err) {
+		if waiting, err = c.Applicants(ctx); err != nil && !refusedWith(err, http.StatusForbidden) {
 			return overview.Overview{}, err
 		}
 	}
-	return overview.Of(sites, waiting, now), nil
+	return overview.Of(list.Sites, waiting, now).With(list.Rollouts), nil
 }
 
 // CheckPage returns why the user cannot get the hub's page, or nil.
@@ -64,7 +68,7 @@ func (c Client) Site(ctx context.Context, name string) (site fleet.Site, err err
 	if err != nil {
 		return site, err
 	}
-	err = c.do(ctx, kubeclient.Request{Path: sitePath(found)}, &site)
+	err = c.do(ctx, kubeclient.Request{Path: objectPath(fleet.Resource, found)}, &site)
 	return site, err
 }
 
@@ -74,7 +78,7 @@ func (c Client) Remove(ctx context.Context, name string) (fleet.Metadata, error)
 	if err != nil {
 		return found, err
 	}
-	return found, c.do(ctx, kubeclient.Request{Method: http.MethodDelete, Path: sitePath(found)}, nil)
+	return found, c.do(ctx, kubeclient.Request{Method: http.MethodDelete, Path: objectPath(fleet.Resource, found)}, nil)
 }
 
 // Find looks for the namespace of a site. A list of Sites in all namespaces would be refused to a user who has only a region.
@@ -90,10 +94,6 @@ func (c Client) Find(ctx context.Context, name string) (fleet.Metadata, error) {
 	// Another namespace may have a Site of the same name, which the hub ignores. It must not shield the real one from its removal.
 	accepted := slices.IndexFunc(all, func(s fleet.Site) bool { return !overview.Ignored(s) })
 	return all[max(accepted, 0)].Metadata, nil
-}
-
-func sitePath(m fleet.Metadata) string {
-	return path.Join(sitesAPI, "namespaces", m.Namespace, fleet.Resource, m.Name)
 }
 
 // Applicants returns the sites that wait for their approval, the longest first.

@@ -34,10 +34,9 @@ func (r *Refusal) Error() string {
 	return r.Text
 }
 
-// forbidden reports whether err says that the user lacks a right.
-func forbidden(err error) bool {
+func refusedWith(err error, code int) bool {
 	r, ok := errors.AsType[*Refusal](err)
-	return ok && r.Code == http.StatusForbidden
+	return ok && r.Code == code
 }
 
 // checkHub returns ErrNoHub if that is the cause of err. A hub answers 404 and 403 too, so it takes a second request.
@@ -45,7 +44,7 @@ func (c Client) checkHub(ctx context.Context, err error) error {
 	var probe kubeclient.Request
 	switch kubeclient.Code(err) {
 	case http.StatusNotFound:
-		probe = summariesRequest("a,!a") // selects nothing. A former hub may still have the API of Sites
+		probe = summariesRequest(noSites) // a former hub may still have the API of Sites
 	case http.StatusForbidden:
 		probe = kubeclient.Request{Path: sitesAPI} // every user may read discovery
 	default:

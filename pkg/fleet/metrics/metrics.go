@@ -32,9 +32,15 @@ func siteMetric(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, append([]string{"site", "site_namespace"}, labels...), nil)
 }
 
+func rolloutMetric(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, append([]string{"rollout", "rollout_namespace"}, labels...), nil)
+}
+
 // The metrics. People's rules and dashboards depend on names and labels, so they are never renamed.
 var (
 	metricWaiting = prometheus.NewDesc("cairn_hub_waiting_sites", "How many sites wait for their approval.", nil, nil)
+	metricStopped = rolloutMetric("cairn_rollout_stopped", "1 if the rollout has stopped and waits for a person, 0 if not.")
+	metricTurns   = rolloutMetric("cairn_rollout_sites", "How many sites of the rollout are in a state.", "state")
 	metricOnline  = siteMetric("cairn_site_online", "1 if the site is connected to the hub and has reported, 0 if not.")
 	metricProblem = siteMetric("cairn_site_problem", "1 for each code among the problems of a site that is online.", "code", "severity")
 	metricVersion = siteMetric("cairn_site_version_info", "A release that machines of the site run; always 1.", "version")
@@ -53,8 +59,9 @@ var knownCodes = sync.OnceValue(func() map[problem.Code]bool {
 
 // Fleet is the state of a hub at one moment. It is an http.Handler that answers a scrape.
 type Fleet struct {
-	Sites   []fleet.Site // their summaries are enough
-	Waiting int
+	Sites    []fleet.Site // their summaries are enough
+	Rollouts []fleet.Rollout
+	Waiting  int
 }
 
 func (f Fleet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -69,10 +76,24 @@ func (Fleet) Describe(chan<- *prometheus.Desc) {}
 // Collect sends the metrics. A Site that is only planned has none, nor has one that the hub ignores.
 func (f Fleet) Collect(to chan<- prometheus.Metric) {
 	to <- prometheus.MustNewConstMetric(metricWaiting, prometheus.GaugeValue, float64(f.Waiting))
+	for _, r := range f.Rollouts {
+		collectRollout(to, r)
+	}
 	for _, s := range f.Sites {
 		if !overview.Planned(s) && !overview.Ignored(s) {
 			collectSite(to, s)
 		}
+	}
+}
+
+func collectRollout(to chan<- prometheus.Metric, r fleet.Rollout) {
+	stopped, total := 0.0, r.Status.Total()
+	if r.Status.Phase == fleet.RolloutStopped {
+		stopped = 1
+	}
+	to <- prometheus.MustNewConstMetric(metricStopped, prometheus.GaugeValue, stopped, r.Metadata.Name, r.Metadata.Namespace)
+	for _, state := range fleet.TurnStates() {
+		to <- prometheus.MustNewConstMetric(metricTurns, prometheus.GaugeValue, float64(total[state]), r.Metadata.Name, r.Metadata.Namespace, state.Text())
 	}
 }
 

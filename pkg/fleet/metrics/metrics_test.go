@@ -45,9 +45,19 @@ func TestSeries(t *testing.T) {
 	sick := site("a", fleet.Unhealthy, "1.4.2,1.5.0", failed, failed, problem.Problem{Code: "OfALaterRelease", Severity: problem.Warning})
 	sick.Status.LastBackup = time.Unix(1000, 0)
 	planned := fleet.Site{Metadata: fleet.Metadata{Name: "d"}}
-	got := scrape(t, Fleet{Waiting: 2, Sites: []fleet.Site{sick, site("b", fleet.Offline, "1.4.2", failed), site("c", "", ""), planned}})
+	stopped := fleet.Rollout{Status: fleet.RolloutStatus{Phase: fleet.RolloutStopped, Waves: []fleet.Tally{{fleet.TurnFailed: 1}, {fleet.TurnWaiting: 2}}}}
+	stopped.Metadata.Name, stopped.Metadata.Namespace = "r", "n"
+	got := scrape(t, Fleet{Waiting: 2, Rollouts: []fleet.Rollout{stopped}, Sites: []fleet.Site{sick, site("b", fleet.Offline, "1.4.2", failed), site("c", "", ""), planned}})
 	want := []string{
 		`cairn_hub_waiting_sites 2`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="done"} 0`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="failed"} 1`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="late"} 0`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="offline"} 0`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="refused"} 0`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="running"} 0`,
+		`cairn_rollout_sites{rollout="r",rollout_namespace="n",state="waiting"} 2`,
+		`cairn_rollout_stopped{rollout="r",rollout_namespace="n"} 1`,
 		`cairn_site_last_backup_seconds{site="a",site_namespace="n"} 1000`,
 		`cairn_site_last_backup_seconds{site="b",site_namespace="n"} 0`,
 		`cairn_site_last_backup_seconds{site="c",site_namespace="n"} 0`,

@@ -14,7 +14,7 @@ import (
 
 // Overview sums up sites. Its JSON is a stable interface. Lists of names keep the order of Sites.
 type Overview struct {
-	// NeedsAttention says that somebody should look: NeedsAttention is true of a site, or a site waits.
+	// NeedsAttention says that somebody should look: NeedsAttention is true of a site, a site waits, or a Rollout has stopped.
 	NeedsAttention bool                `json:"needsAttention"`
 	States         map[fleet.State]int `json:"states"`
 	// Problems has errors first, and then the most common.
@@ -24,6 +24,7 @@ type Overview struct {
 	Versions  []VersionGroup    `json:"versions"` // the most common first; a site with two versions is in two groups
 	Backups   Backups           `json:"backups"`
 	Waiting   []fleet.Applicant `json:"waiting"`
+	Rollouts  []fleet.Rollout   `json:"rollouts"`
 	Sites     []fleet.Site      `json:"sites"`
 }
 
@@ -75,6 +76,17 @@ func Of(sites []fleet.Site, waiting []fleet.Applicant, now time.Time) Overview {
 	}
 	slices.SortStableFunc(o.Offline, func(a, b Absence) int { return b.Since.Compare(a.Since) })
 	return o
+}
+
+// With returns o with rollouts.
+func (o Overview) With(rollouts []fleet.Rollout) Overview {
+	o.Rollouts, o.NeedsAttention = append([]fleet.Rollout{}, rollouts...), o.NeedsAttention || AnyStopped(rollouts)
+	return o
+}
+
+// AnyStopped reports whether a Rollout waits for a person.
+func AnyStopped(all []fleet.Rollout) bool {
+	return slices.ContainsFunc(all, func(r fleet.Rollout) bool { return r.Status.Phase == fleet.RolloutStopped })
 }
 
 // State returns the state of a site, also of one to which the hub has not written yet.

@@ -32,10 +32,11 @@ const (
 
 // Page is what one user may see at one moment. It answers a GET with the overview, or with the site that the Query names.
 type Page struct {
-	User    string
-	Now     time.Time
-	Sites   []fleet.Site // by name, with their machines; only those that Query.Selector matches
-	Waiting []fleet.Applicant
+	User     string
+	Now      time.Time
+	Sites    []fleet.Site // by name, with their machines; only those that Query.Selector matches
+	Waiting  []fleet.Applicant
+	Rollouts []fleet.Rollout
 	// Starting says that the hub still gives sites time to come back, and so shows some as online that have no link.
 	Starting bool
 	// SelectorError says why Query.Selector is none. The page then shows that, and no sites.

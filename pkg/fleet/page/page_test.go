@@ -43,6 +43,8 @@ func healthy(n int) Page {
 	return p
 }
 
+const rolledBack = "till-02: 1.4.3 did not become healthy"
+
 // troubled returns n shops, at least 150, of which some have problems.
 func troubled(n int) Page {
 	p := healthy(n)
@@ -66,6 +68,18 @@ func troubled(n int) Page {
 	dead := status(150)
 	dead.State, dead.Since, dead.LastBackup = fleet.Offline, now.Add(-25*time.Minute), now.AddDate(0, 0, -9)
 	dead.Agents = &fleet.Report{Machines: []fleet.Machine{{Name: "till-01", Role: "agent", Version: "1.4.2"}}}
+	status(42).Turns = []fleet.Turn{{Rollout: "kube-system/release", Target: "1.4.3", State: fleet.TurnFailed, Message: rolledBack}}
+	p.Rollouts = []fleet.Rollout{{
+		Metadata: fleet.RolloutMetadata{Metadata: fleet.Metadata{Name: "release", Namespace: fleet.Everywhere}},
+		Spec: fleet.RolloutSpec{Version: "1.4.3", Waves: []fleet.Wave{
+			{Selector: &fleet.Selector{MatchLabels: map[string]string{"ring": "pilot"}}}, {Share: "10%"}, {Share: "100%"},
+		}},
+		Status: fleet.RolloutStatus{
+			Phase: fleet.RolloutRunning, Summary: "13/199 done, 1 failed, 6 running; wave 2 of 3 is running",
+			Waves: []fleet.Tally{{fleet.TurnDone: 4}, {fleet.TurnDone: 9, fleet.TurnFailed: 1, fleet.TurnRunning: 6}, {fleet.TurnWaiting: 179}},
+			Sites: []fleet.Straggler{{Name: "shop-0042", State: fleet.TurnFailed, Message: rolledBack}},
+		},
+	}}
 	*status(99) = fleet.SiteStatus{}
 	p.Sites[98].Spec.Key = ""
 	return p
@@ -83,9 +97,10 @@ func hostile() Page {
 	}
 	return Page{
 		User: attack, Now: now, Waiting: []fleet.Applicant{{Code: attack, Address: attack, Node: attack, Serial: attack, Version: attack}},
+		Rollouts: []fleet.Rollout{{Status: fleet.RolloutStatus{Summary: attack, Sites: []fleet.Straggler{{Name: attack, Message: attack}}}}},
 		Sites: []fleet.Site{{
 			Metadata: fleet.Metadata{Name: attack, Namespace: attack, Labels: map[string]string{attack: attack}},
-			Status:   fleet.SiteStatus{State: fleet.Unhealthy, Versions: attack, Report: report, Agents: &report},
+			Status:   fleet.SiteStatus{State: fleet.Unhealthy, Versions: attack, Report: report, Agents: &report, Turns: []fleet.Turn{{Message: attack}}},
 		}},
 	}
 }
@@ -119,6 +134,8 @@ func TestContent(t *testing.T) {
 		{waiting, "", 200, "3f9a-07c2 1 h ago", "Connect a shop"},
 		{shops, "", 200, "5 sites need attention", "ImageMissing"}, // an offline site's problems may be long gone
 		{shops, "", 200, "shop-0007 , shop-0042 , shop-0112 and 1 more 4 sites", "ZgotmplZ"},
+		{shops, "", 200, "Wave 2 10% 9/16 done, 1 failed, 6 running Wave 3 100% 0/179 done shop-0042 failed: till-02", "Stopped"},
+		{shops, "?site=shop-0042", 200, "Rollout kube-system/release of 1.4.3 Failed: till-02", "Wave"},
 		{shops, "?q=nothing", 200, "No site matches", "Next"},
 		{Page{SelectorError: errors.New("found a comma")}, "?labels=,", 400, "found a comma", "Connect a shop"},
 		{shops, "?site=shop-0042", 200, "PodCrashing Pod shop/till-7d9f: the container till has crashed 14 times Remedy", "last report"},
@@ -149,6 +166,7 @@ func TestList(t *testing.T) {
 		{"code=DiskWornOut", "42 33", "1–2 of 2"},
 		{"code=DiskWornOut&state=Healthy", "33", "1–1 of 1"},
 		{"version=1.4.1", "9 18", "1–21 of 21"},
+		{"turn=kube-system/release:Failed", "42", "1–1 of 1"},
 		{"backup=older", "150", "1–1 of 1"},
 		{"q=sn000171", "17", "1–1 of 1"},
 		{"q=Shop-001+west", "11 14 17", "1–3 of 3"},

@@ -17,6 +17,7 @@ type Query struct {
 	Selector        string // of labels; it narrows the whole overview, and the filters only its list
 
 	Search, State, Code, Version, Backup string
+	Turn                                 string // the ID of a Rollout, a colon, and the state of a site in it
 
 	Page string // of the list, from 1
 	All  string // if set, the overview's short lists are not cut
@@ -26,7 +27,7 @@ type Query struct {
 func (q *Query) fields() map[string]*string {
 	return map[string]*string{
 		"site": &q.Site, "namespace": &q.Namespace, "labels": &q.Selector, "q": &q.Search, "state": &q.State, "code": &q.Code,
-		"version": &q.Version, "backup": &q.Backup, "page": &q.Page, "all": &q.All,
+		"version": &q.Version, "backup": &q.Backup, "turn": &q.Turn, "page": &q.Page, "all": &q.All,
 	}
 }
 
@@ -73,7 +74,10 @@ func (q Query) page(pages int) int {
 
 func (p Page) matches(q Query, s fleet.Site) bool {
 	hasCode := func(p fleet.Problem) bool { return string(p.Code) == q.Code }
+	hasTurn := func(t fleet.Turn) bool { return t.Rollout+":"+string(t.State) == q.Turn }
 	switch {
+	case q.Turn != "" && !slices.ContainsFunc(s.Status.Turns, hasTurn):
+		return false
 	case q.State != "" && string(overview.State(s)) != q.State:
 		return false
 	case q.Code != "" && !slices.ContainsFunc(overview.Problems(s), hasCode):

@@ -19,12 +19,14 @@ func functions(now time.Time) template.FuncMap {
 		meanings[k.Code] = k.Meaning
 	}
 	return template.FuncMap{
-		"meaning":   func(c problem.Code) string { return meanings[c] },
-		"ago":       func(t time.Time) string { return ageText(now.Sub(t)) },
-		"backupAge": func(s siteView) overview.BackupAge { return overview.BackupAgeOf(s.Site, now) },
-		"minus":     func(a, b int) int { return a - b },
-		"selecting": func(key, value string) string { return Query{}.With("labels", key+"="+value) },
-		"number":    number, "sites": sitesText, "size": sizeText, "state": stateText, "spans": spans,
+		"meaning":    func(c problem.Code) string { return meanings[c] },
+		"ago":        func(t time.Time) string { return ageText(now.Sub(t)) },
+		"backupAge":  func(s siteView) overview.BackupAge { return overview.BackupAgeOf(s.Site, now) },
+		"minus":      func(a, b int) int { return a - b },
+		"selecting":  func(key, value string) string { return Query{}.With("labels", key+"="+value) },
+		"plus":       func(a, b int) int { return a + b },
+		"turnStates": fleet.TurnStates,
+		"number":     number, "sites": sitesText, "size": sizeText, "state": stateText, "spans": spans,
 	}
 }
 

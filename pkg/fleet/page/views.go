@@ -40,7 +40,7 @@ type tally struct {
 }
 
 func (p Page) fleetView(q Query) *fleetView {
-	v := &fleetView{Overview: overview.Of(p.Sites, p.Waiting, p.Now), Limit: brief}
+	v := &fleetView{Overview: overview.Of(p.Sites, p.Waiting, p.Now).With(p.Rollouts), Limit: brief}
 	if q.All != "" {
 		v.Limit = full
 	}
@@ -102,6 +102,8 @@ func (p Page) headline() string {
 		return "1 site needs attention"
 	case troubled > 0:
 		return sitesText(troubled) + " need attention"
+	case overview.AnyStopped(p.Rollouts):
+		return "A rollout has stopped"
 	case healthy > 1 && healthy == len(p.Sites):
 		return "All " + sitesText(healthy) + " are healthy"
 	}

@@ -47,13 +47,15 @@ func NewGateway(o GatewayOptions) *Gateway {
 	return &Gateway{o: o, passing: make(chan struct{}, maxPassing), roles: roles{admin: o.Admin}, machines: addressBook{api: o.Node}}
 }
 
+// as returns the access of one of a server's certificates to the cluster.
+func (m *Member) as(user string) kubeclient.Access {
+	return kubeclient.Direct{TLSDir: m.o.TLSDir, User: user, Membership: membership.Path, First: []string{layout.OwnBalancer()}}.Access
+}
+
 // gateway returns the machine's Gateway.
 func (m *Member) gateway() *Gateway {
-	as := func(user string) kubeclient.Access {
-		return kubeclient.Direct{TLSDir: m.o.TLSDir, User: user, Membership: membership.Path, First: []string{layout.OwnBalancer()}}.Access
-	}
 	return NewGateway(GatewayOptions{
-		Allow: m.o.Fleet.Allowed(), FrontProxy: as("front-proxy"), Admin: as("admin"), Node: m.o.Node, Dial: new(net.Dialer).DialContext, Log: m.o.Log,
+		Allow: m.o.Fleet.Allowed(), FrontProxy: m.as("front-proxy"), Admin: m.as("admin"), Node: m.o.Node, Dial: new(net.Dialer).DialContext, Log: m.o.Log,
 	})
 }
 

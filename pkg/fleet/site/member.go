@@ -38,6 +38,7 @@ const (
 // MemberOptions configure a Member. All but StartRunner and Cluster are required.
 type MemberOptions struct {
 	Fleet   config.Fleet
+	Window  config.Window // cairn.upgrade.window
 	Server  bool
 	KeyFile string // the cluster's EncryptionConfiguration; only a server reads it
 	Node    ownnode.Client
@@ -126,10 +127,14 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 		if err != nil {
 			return err
 		}
-		s, err := New(Options{
+		o := Options{
 			Key: key, Agent: agent, URL: m.o.Fleet.URL, Token: m.o.Fleet.Token, Report: report, Proxy: http.ProxyFromEnvironment,
 			Node: m.o.Node.Name, Serial: hardware.Read(root).Serial, Version: info.Version, Log: m.o.Log.With("to", "hub"),
-		})
+		}
+		if m.o.Server {
+			o.Upgrade = Upgrader{Admin: m.as("admin"), Allow: m.o.Fleet.Allowed(), Window: m.o.Window, Node: m.o.Node.Name, Running: info.Version}.Follow
+		}
+		s, err := New(o)
 		if err != nil {
 			return err
 		}

@@ -7,8 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/cairn-os/cairn/pkg/fleet"
-	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // collectTimeout is longer than the time limits of all that a report asks, together.
@@ -18,6 +19,7 @@ const collectTimeout = 45 * time.Second
 type reports struct {
 	collect  func(context.Context) fleet.Report
 	interval time.Duration
+	orders   *orders
 
 	mu        sync.Mutex // guards all below
 	report    fleet.Report
@@ -31,7 +33,7 @@ func (s *reports) latest(ctx context.Context) fleet.Report {
 	if time.Since(s.collected) >= s.interval {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), collectTimeout) // the next link may get this report
 		defer cancel()
-		s.report = fit(s.collect(ctx), fleet.MaxReport-len("\n"))
+		s.report = fit(s.collect(ctx), fleet.MaxReport-maxAnswers-len("\n"))
 		s.collected = time.Now()
 	}
 	return s.report
@@ -44,14 +46,20 @@ func (s *reports) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var pace pacer
+	allowance := rate.NewLimiter(rate.Every(s.interval), fleet.ReportBurst)
 	for {
-		if report := s.latest(r.Context()); pace.admit(report, time.Now()) {
-			if json.NewEncoder(w).Encode(report) != nil || out.Flush() != nil {
+		report := s.latest(r.Context())
+		var answered <-chan struct{}
+		if report.Answers, answered = s.orders.answers(); pace.admit(report, time.Now()) {
+			if allowance.Wait(r.Context()) != nil || json.NewEncoder(w).Encode(report) != nil || out.Flush() != nil {
 				return
 			}
 		}
-		if retry.Pause(r.Context(), s.interval) != nil {
+		select {
+		case <-r.Context().Done():
 			return
+		case <-answered:
+		case <-time.After(s.interval):
 		}
 	}
 }

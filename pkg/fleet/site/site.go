@@ -38,6 +38,9 @@ type Options struct {
 	// It cuts the result to size, and does not change it.
 	Report func(context.Context) fleet.Report
 
+	// Upgrade follows that part of the hub's Order. Without it the site does not answer.
+	Upgrade Follower
+
 	// Node, Serial and Version go into the Hello. The default of Node is "server".
 	Node, Serial, Version string
 	// Proxy returns the proxy for a request to the hub, as that of http.Transport does. Default: none.
@@ -56,6 +59,7 @@ type Site struct {
 
 	uplink tunnel.UplinkOptions
 	code   string
+	orders *orders
 
 	mu     sync.Mutex // guards all below
 	linked bool
@@ -88,12 +92,14 @@ func New(o Options) (*Site, error) {
 	config := pinned(certificate, fleet.Fingerprint(t.Pin))
 	hello, _ := json.Marshal(greeting) // it has only texts, numbers and bytes
 	s.Mux.HandleFunc("PUT "+fleet.StandingPath, s.putStanding)
-	s.Mux.Handle("GET "+fleet.ReportsPath, &reports{collect: o.Report, interval: cmp.Or(o.Interval, fleet.ReportInterval)})
+	o.Interval, o.Log = cmp.Or(o.Interval, fleet.ReportInterval), cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	s.orders = newOrders(o)
+	s.Mux.Handle("GET "+fleet.ReportsPath, &reports{collect: o.Report, interval: o.Interval, orders: s.orders})
 	o.Dialer.KeepAlive = -1
 	s.uplink = tunnel.UplinkOptions{
 		Server: hostPort(address), Path: fleet.LinkPath, Header: http.Header{fleet.HelloHeader: {string(hello)}}, TLS: config,
 		Dial: route{&o.Dialer, o.Proxy}.dial, Handler: s.Mux, Pause: cmp.Or(o.Pause, time.Minute), Report: s.observe,
-		Log: cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
+		Log: o.Log,
 	}
 	return s, nil
 }
@@ -115,7 +121,12 @@ func pinned(certificate tls.Certificate, hub fleet.Fingerprint) *tls.Config {
 }
 
 // Run keeps the link until ctx ends.
-func (s *Site) Run(ctx context.Context) { tunnel.RunUplink(ctx, s.uplink) }
+func (s *Site) Run(ctx context.Context) {
+	var following sync.WaitGroup
+	defer following.Wait()
+	s.orders.start(ctx, &following)
+	tunnel.RunUplink(ctx, s.uplink)
+}
 
 // Hub returns the state of the link.
 func (s *Site) Hub() status.Hub {
@@ -129,6 +140,7 @@ func (s *Site) observe(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.linked, s.hub.Code = err == nil, ""
+	s.orders.set(nil)
 	refusal, refused := errors.AsType[*tunnel.RefusedError](err)
 	switch {
 	case err == nil:
@@ -161,7 +173,7 @@ func (s *Site) putStanding(w http.ResponseWriter, r *http.Request) {
 	case len(standing.Name) > maxName || !siteName().MatchString(standing.Name):
 		refusal = "the hub has sent a name that no site can have"
 	}
-	s.stand(standing.Name, refusal)
+	s.stand(standing, refusal)
 	if refusal != "" {
 		http.Error(w, refusal, http.StatusBadRequest)
 		return
@@ -169,17 +181,19 @@ func (s *Site) putStanding(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// stand notes the name that the hub has told, or why its word is of no use.
-func (s *Site) stand(name, refusal string) {
+// stand notes what the hub has told, or why its word is of no use.
+func (s *Site) stand(standing fleet.Standing, refusal string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch url := s.hub.URL; {
 	case !s.linked: // the request has outlived its link
 	case refusal != "":
 		s.hub = status.Hub{URL: url, State: status.HubUnreachable, Error: refusal}
-	case name == "":
+	case standing.Name == "":
+		s.orders.set(&fleet.Standing{})
 		s.hub = status.Hub{URL: url, State: status.HubWaiting, Code: s.code}
 	default:
-		s.hub = status.Hub{URL: url, State: status.HubConnected, Name: name}
+		s.orders.set(&standing)
+		s.hub = status.Hub{URL: url, State: status.HubConnected, Name: standing.Name}
 	}
 }

@@ -89,28 +89,28 @@ type caller struct {
 	rights authorizer.UnconditionalAuthorizer
 }
 
-// may reports whether the caller has a verb on a Site, or on all of a namespace, or on all. An error of the authorizer grants nothing.
-func (c caller) may(verb string, at siteID) bool {
+// may reports whether the caller has a verb on an object, or on all of a namespace, or on all. An error of the authorizer grants nothing.
+func (c caller) may(verb, resource string, at objectID) bool {
 	decision, _, _ := c.rights.Authorize(c.ctx, authorizer.AttributesRecord{
-		User: c.who, Verb: verb, ResourceRequest: true, APIGroup: Resource.Group, APIVersion: Resource.Version, Resource: Resource.Resource,
+		User: c.who, Verb: verb, ResourceRequest: true, APIGroup: Resource.Group, APIVersion: Resource.Version, Resource: resource,
 		Namespace: at.namespace, Name: at.name,
 	})
 	return decision == authorizer.DecisionAllow
 }
 
-func (c caller) check(verb string, at siteID) error {
-	if c.may(verb, at) {
+func (c caller) check(verb string, at objectID) error {
+	if c.may(verb, fleet.Resource, at) {
 		return nil
 	}
 	return refuse(http.StatusForbidden, "user %q may not %s Sites in the namespace %s", c.who.GetName(), verb, at.namespace)
 }
 
-// lister returns a function that reports whether the caller may list the Sites of a namespace. It asks once for each.
-func (c caller) lister() func(namespace string) bool {
-	everywhere, known := c.may("list", siteID{}), map[string]bool{}
+// lister returns a function that reports whether the caller may list a resource in a namespace. It asks once for each.
+func (c caller) lister(resource string) func(namespace string) bool {
+	everywhere, known := c.may("list", resource, objectID{}), map[string]bool{}
 	return func(namespace string) bool {
 		if _, ok := known[namespace]; !ok {
-			known[namespace] = everywhere || c.may("list", siteID{namespace: namespace})
+			known[namespace] = everywhere || c.may("list", resource, objectID{namespace: namespace})
 		}
 		return known[namespace]
 	}
@@ -118,7 +118,7 @@ func (c caller) lister() func(namespace string) bool {
 
 // visibleSites returns the Sites that the caller may list, and that have the labels and the name. An empty name matches all.
 func (h *Hub) visibleSites(c caller, selector labels.Selector, name string) []fleet.Site {
-	visible := c.lister()
+	visible := c.lister(fleet.Resource)
 	return slices.DeleteFunc(h.Sites(), func(s fleet.Site) bool {
 		return name != "" && s.Metadata.Name != name || !visible(s.Metadata.Namespace) || !selector.Matches(labels.Set(s.Metadata.Labels))
 	})
@@ -132,12 +132,12 @@ func (h *Hub) summaries(c caller, r *http.Request) (fleet.SummaryList, error) {
 	all := h.visibleSites(c, selector, r.URL.Query().Get("name"))
 	for i := range all {
 		st := &all[i].Status
-		st.Report, st.Admission = summary(st.Report), fleet.Admission{}
+		st.Report, st.Admission, st.Turns = summary(st.Report), fleet.Admission{}, summaryOfTurns(st.Turns)
 		if st.Agents != nil {
 			st.Agents = new(summary(*st.Agents))
 		}
 	}
-	return fleet.SummaryList{Sites: all}, nil
+	return fleet.SummaryList{Sites: all, Rollouts: h.visibleRollouts(c)}, nil
 }
 
 // summary returns r without machines, and with each code once.
@@ -148,14 +148,21 @@ func summary(r fleet.Report) fleet.Report {
 			codes = append(codes, fleet.Problem{Problem: problem.Problem{Code: p.Code, Severity: p.Severity}})
 		}
 	}
-	r.Machines, r.Problems = nil, codes
+	r.Machines, r.Problems, r.Answers = nil, codes, fleet.Answers{}
 	return r
+}
+
+func summaryOfTurns(turns []fleet.Turn) (brief []fleet.Turn) {
+	for _, t := range turns {
+		brief = append(brief, fleet.Turn{Rollout: t.Rollout, Target: t.Target, State: t.State})
+	}
+	return brief
 }
 
 // serveMetrics has the sites of the summaries, so a region's Prometheus sees only that region.
 func (h *Hub) serveMetrics(c caller, r *http.Request) (any, error) {
 	list, err := h.summaries(c, r)
-	return metrics.Fleet{Sites: list.Sites, Waiting: len(h.Applicants())}, err
+	return metrics.Fleet{Sites: list.Sites, Rollouts: list.Rollouts, Waiting: len(h.Applicants())}, err
 }
 
 func (h *Hub) serveApproval(c caller, r *http.Request) (any, error) {

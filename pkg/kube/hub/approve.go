@@ -20,7 +20,7 @@ func (h *Hub) approve(ctx context.Context, c caller, a fleet.Approval) (fleet.Si
 	if err != nil {
 		return fleet.Site{}, err
 	}
-	at := siteID{cmp.Or(a.Namespace, metav1.NamespaceDefault), a.Name}
+	at := objectID{cmp.Or(a.Namespace, metav1.NamespaceDefault), a.Name}
 	give := func(u *unstructured.Unstructured) error {
 		u.SetLabels(with(u.GetLabels(), a.Labels))
 		return setKey(u, key)
@@ -42,7 +42,7 @@ func (h *Hub) approve(ctx context.Context, c caller, a fleet.Approval) (fleet.Si
 	return s.public(), nil
 }
 
-func (h *Hub) replace(ctx context.Context, c caller, a fleet.Approval, give func(*unstructured.Unstructured) error) (siteID, error) {
+func (h *Hub) replace(ctx context.Context, c caller, a fleet.Approval, give func(*unstructured.Unstructured) error) (objectID, error) {
 	at, ok := h.holderOf(a.Name)
 	if !ok || a.Namespace != "" && a.Namespace != at.namespace {
 		return at, refuse(http.StatusNotFound, "there is no Site %q to replace: check its name and its namespace", clean(a.Name, maxWord))
@@ -54,23 +54,23 @@ func (h *Hub) replace(ctx context.Context, c caller, a fleet.Approval, give func
 }
 
 // holderOf returns the Site that has a name.
-func (h *Hub) holderOf(name string) (siteID, bool) {
+func (h *Hub) holderOf(name string) (objectID, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if s := h.byName[name]; s != nil {
 		return s.id, true
 	}
-	return siteID{}, false
+	return objectID{}, false
 }
 
 // create makes a Site for a caller, and returns once the hub has accepted it. undo deletes it again.
-func (h *Hub) create(ctx context.Context, c caller, at siteID, fill func(*unstructured.Unstructured) error) (undo func(), err error) {
+func (h *Hub) create(ctx context.Context, c caller, at objectID, fill func(*unstructured.Unstructured) error) (undo func(), err error) {
 	for _, name := range []string{at.name, at.namespace} {
 		if len(validation.IsDNS1123Label(name)) > 0 {
 			return nil, refuse(http.StatusBadRequest, "%q is no valid name: use at most 63 lower-case letters, digits and inner dashes", clean(name, maxName))
 		}
 	}
-	if err := c.check("create", siteID{namespace: at.namespace}); err != nil {
+	if err := c.check("create", objectID{namespace: at.namespace}); err != nil {
 		return nil, err
 	}
 	if _, taken := h.holderOf(at.name); taken {
@@ -103,7 +103,7 @@ func (h *Hub) create(ctx context.Context, c caller, at siteID, fill func(*unstru
 }
 
 // change edits a Site as it is stored now, and returns once the hub has seen the result.
-func (h *Hub) change(ctx context.Context, at siteID, edit func(*unstructured.Unstructured) error) error {
+func (h *Hub) change(ctx context.Context, at objectID, edit func(*unstructured.Unstructured) error) error {
 	sites := h.objects.Resource(Resource).Namespace(at.namespace)
 	return conflicts.RetryOnConflict(conflicts.DefaultRetry, func() error {
 		u, err := sites.Get(ctx, at.name, metav1.GetOptions{})

@@ -29,7 +29,7 @@ const (
 	requestLimit = 30 * time.Second
 )
 
-// define applies the definitions, and returns once the API server serves Sites.
+// define applies the definitions, and returns once the API server serves Sites and Rollouts.
 func (h *Hub) define(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
@@ -44,8 +44,12 @@ func (h *Hub) define(ctx context.Context) (err error) {
 		}
 	}
 	_ = retry.Poll(ctx, 100*time.Millisecond, func(ctx context.Context) bool { // err says more
-		_, err = h.objects.Resource(Resource).List(ctx, metav1.ListOptions{Limit: 1})
-		return err == nil
+		for _, resource := range []schema.GroupVersionResource{Resource, rolloutResource} {
+			if _, err = h.objects.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1}); err != nil {
+				return false
+			}
+		}
+		return true
 	})
 	return err
 }

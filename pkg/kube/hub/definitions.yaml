@@ -52,18 +52,164 @@ spec:
               lastBackup: {type: string, format: date-time, description: When the newest backup of a server arrived.}
               key: {type: string, description: The key that this status is about.}
 ---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: rollouts.fleet.cairn-os.io
+spec:
+  group: fleet.cairn-os.io
+  scope: Namespaced
+  names: {kind: Rollout, listKind: RolloutList, plural: rollouts, singular: rollout}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    subresources: {status: {}}
+    additionalPrinterColumns:
+    - {name: Version, type: string, jsonPath: .spec.version}
+    - {name: Phase, type: string, jsonPath: .status.phase}
+    - {name: Status, type: string, jsonPath: .status.summary}
+    - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: >-
+          Brings sites to a release, wave by wave, and stops at failures. One in kube-system selects among the Sites of all namespaces,
+          and any other among those of its own.
+        required: [spec]
+        properties:
+          apiVersion: {type: string}
+          kind: {type: string}
+          metadata:
+            type: object
+            properties:
+              name: {type: string, maxLength: 63}
+          spec:
+            type: object
+            required: [version]
+            properties:
+              selector:
+                description: "The labels of its Sites. Default: all."
+                type: object
+                properties:
+                  matchLabels: {type: object, maxProperties: 64, additionalProperties: {type: string, maxLength: 63}}
+                  matchExpressions:
+                    type: array
+                    maxItems: 64
+                    items:
+                      type: object
+                      required: [key, operator]
+                      properties:
+                        key: {type: string, maxLength: 317}
+                        operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                        values: {type: array, maxItems: 1000, items: {type: string, maxLength: 63}}
+              version:
+                description: The release to run, such as 1.4.2. Each site gets it from its own cairn.upgrade.source.
+                type: string
+                maxLength: 64
+                x-kubernetes-validations:
+                - rule: self.matches('^(0|[1-9][0-9]*)[.](0|[1-9][0-9]*)[.](0|[1-9][0-9]*)(-[0-9A-Za-z-]+([.][0-9A-Za-z-]+)*)?$')
+                  message: "must be a version such as 1.4.2, without a v before it"
+              downgrade:
+                description: Also take back the sites that run a newer release. Without it they refuse.
+                type: boolean
+              waves:
+                description: "The order of the sites. Each is in the first wave that it fits."
+                type: array
+                default: [{share: 1%}, {share: 10%}, {share: 100%}]
+                minItems: 1
+                maxItems: 20
+                x-kubernetes-validations:
+                - rule: size(self) > 0 && has(self[size(self)-1].share) && self[size(self)-1].share == '100%'
+                  message: "the last wave must have the share 100%"
+                items:
+                  type: object
+                  x-kubernetes-validations:
+                  - rule: has(self.selector) != has(self.share)
+                    message: "needs either selector or share"
+                  properties:
+                    selector:
+                      description: The labels of the wave's Sites.
+                      type: object
+                      properties:
+                        matchLabels: {type: object, maxProperties: 64, additionalProperties: {type: string, maxLength: 63}}
+                        matchExpressions:
+                          type: array
+                          maxItems: 64
+                          items:
+                            type: object
+                            required: [key, operator]
+                            properties:
+                              key: {type: string, maxLength: 317}
+                              operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                              values: {type: array, maxItems: 1000, items: {type: string, maxLength: 63}}
+                    share:
+                      description: A share of all the Rollout's sites, such as 10%. It includes the waves before.
+                      type: string
+                      maxLength: 4
+                      x-kubernetes-validations:
+                      - rule: self.matches('^([1-9][0-9]?|100)%$')
+                        message: "must be a percentage from 1% to 100%"
+              soak:
+                description: The time from the end of a wave until the next one begins. A new error within it counts as a failure.
+                type: string
+                default: 1h
+                maxLength: 16
+                x-kubernetes-validations:
+                - rule: self.matches('^([0-9]{1,4}[hms]){1,3}$')
+                  message: "must be a time such as 24h, 30m or 0s"
+              timeout:
+                description: How long a wave waits for a site that is online and not done. It must span the sites' upgrade windows.
+                type: string
+                default: 48h
+                maxLength: 16
+                x-kubernetes-validations:
+                - rule: self.matches('^([0-9]{1,4}[hms]){1,3}$') && duration(self) >= duration('1m')
+                  message: "must be a time of at least 1m, such as 48h"
+              maxFailed:
+                description: How many sites may fail. One more stops the Rollout.
+                type: integer
+                minimum: 0
+                maximum: 1000000
+              pause:
+                description: Take back the orders that have not begun.
+                type: boolean
+              attempt:
+                description: Raise it to have the sites that failed try again.
+                type: integer
+                minimum: 0
+                maximum: 1000000
+          status:
+            type: object
+            default: {observedGeneration: -1} # GitOps engines take an object without a status for healthy
+            x-kubernetes-map-type: atomic
+            x-kubernetes-preserve-unknown-fields: true
+            properties:
+              observedGeneration: {type: integer, format: int64, description: "The generation of spec that this is about, -1 at first."}
+              phase: {type: string, description: "Waiting, Running, Soaking, Paused, Stopped or Done."}
+              summary: {type: string, description: "How far it is, and what it waits for."}
+---
 # A RoleBinding gives this role or the next for one namespace. No role may write a status: that records who had a key first.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "cairn:fleet-view"}
 rules:
-- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
+- {apiGroups: [fleet.cairn-os.io], resources: [sites, rollouts], verbs: [get, list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "cairn:fleet-edit"}
 rules:
 - {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch, create, update, patch, delete]}
+- {apiGroups: [fleet.cairn-os.io], resources: [rollouts], verbs: [get, list, watch]}
+---
+# In kube-system, this role is for the sites of all namespaces.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: "cairn:fleet-rollout"}
+rules:
+- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
+- {apiGroups: [fleet.cairn-os.io], resources: [rollouts], verbs: [get, list, watch, create, update, patch, delete]}
 ---
 # A site that waits is in no namespace, so this role needs a ClusterRoleBinding. Its holder approves into the namespaces that it may edit.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -77,7 +223,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "cairn:fleet-admin"}
 rules:
-- {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch, create, update, patch, delete]}
+- {apiGroups: [fleet.cairn-os.io], resources: [sites, rollouts], verbs: [get, list, watch, create, update, patch, delete]}
 - {apiGroups: [hub.cairn-os.io], resources: [applicants], verbs: [list]}
 - {apiGroups: [hub.cairn-os.io], resources: [approvals], verbs: [create]}
 - {apiGroups: [hub.cairn-os.io], resources: [tokens], verbs: [list, create, delete]}

@@ -62,7 +62,7 @@ func TestCommands(t *testing.T) {
 		}, metav1.CreateOptions{})
 		must(t, err)
 	}
-	for _, s := range []siteID{{"north", "shop"}, {"north", "dark"}, {"default", "south"}} {
+	for _, s := range []objectID{{"north", "shop"}, {"north", "dark"}, {"default", "south"}} {
 		must(t, h.put(admin, s.namespace, s.name, s.name))
 		h.stores(s.namespace, s.name, fleet.NeverSeen, "")
 	}

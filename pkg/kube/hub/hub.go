@@ -7,6 +7,7 @@
 //	sites, applicants    who has which key and name, and who waits
 //	agents               the links of agents that reach no server
 //	report, status       from hostile text to a Site's status; writer stores that
+//	rollouts             what package waves decides, on its way to the sites
 //	tokens, approve, api what people ask
 //	reach                who may reach a site, and at which level
 //	proxy                kubectl and ssh on their way to a site
@@ -23,6 +24,7 @@ import (
 	"sync"
 	"time"
 
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -68,7 +70,7 @@ type state struct {
 	ready      bool // Sites and tokens are loaded
 	began      time.Time
 	port       int
-	sites      map[siteID]*site
+	sites      map[objectID]*site
 	byName     map[string]*site // without those that are refused
 	byKey      map[fleet.Fingerprint]*site
 	byCA       map[fleet.Fingerprint][]*site
@@ -76,8 +78,10 @@ type state struct {
 	room       int    // of each report, when shorten last looked
 	applicants map[fleet.Fingerprint]*applicant
 	tokens     map[string]storedToken // by ID
-	queue      workqueue.TypedRateLimitingInterface[siteID]
-	unwritten  map[siteID]error // why the last write of a status failed
+	rollouts   map[types.UID]*rollout
+	ordering   bool // a site may have an order or a turn
+	queue      workqueue.TypedRateLimitingInterface[objectID]
+	unwritten  map[objectID]error // why the last write of a status failed
 }
 
 // New returns a Hub that does nothing yet.
@@ -120,12 +124,13 @@ func (h *Hub) Run(ctx context.Context, l net.Listener) error {
 	defer running.Wait()
 	defer cancel()
 	defer h.queue.ShutDown()
-	if err := errors.Join(h.followTokens(ctx, &running), h.followSites(ctx, &running)); err != nil {
+	if err := errors.Join(h.followTokens(ctx, &running), h.followSites(ctx, &running), h.followRollouts(ctx, &running)); err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
 		return err
 	}
+	h.decide(time.Now()) // a site that is told no order drops the one that it has
 	h.setReady(true)
 	defer h.setReady(false)
 	h.log.Info("hub is ready", "address", l.Addr())
@@ -133,6 +138,7 @@ func (h *Hub) Run(ctx context.Context, l net.Listener) error {
 		running.Go(func() { h.writeStatuses(ctx) })
 	}
 	running.Go(func() { h.sweepTokens(ctx) })
+	running.Go(func() { h.steer(ctx) })
 	running.Go(func() {
 		for retry.Pause(ctx, h.times.tick) == nil {
 			h.board.Set("hub", h.expire(time.Now())...)
@@ -145,10 +151,10 @@ func (h *Hub) reset(own net.Addr) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.state = state{
-		began: time.Now(), room: fleet.MaxReport, sites: map[siteID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
-		byCA:       map[fleet.Fingerprint][]*site{},
-		applicants: map[fleet.Fingerprint]*applicant{}, tokens: map[string]storedToken{}, unwritten: map[siteID]error{},
-		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[siteID](time.Second, time.Minute)),
+		began: time.Now(), room: fleet.MaxReport, sites: map[objectID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
+		byCA: map[fleet.Fingerprint][]*site{}, rollouts: map[types.UID]*rollout{}, ordering: true,
+		applicants: map[fleet.Fingerprint]*applicant{}, tokens: map[string]storedToken{}, unwritten: map[objectID]error{},
+		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[objectID](time.Second, time.Minute)),
 	}
 	if a, ok := own.(*net.TCPAddr); ok {
 		h.port = a.Port

@@ -45,7 +45,7 @@ func TestReportsShareTheirRoom(t *testing.T) {
 	first := h.add(&storedSite{})
 	first.status = statusOf(r, roomFor(1))
 	for i := range 10_000 {
-		h.sites[siteID{name: fmt.Sprint(i)}] = &site{stored: new(storedSite)}
+		h.sites[objectID{name: fmt.Sprint(i)}] = &site{stored: new(storedSite)}
 	}
 	h.shorten()
 	got := first.status.Report

@@ -28,7 +28,7 @@ const (
 	// answerLimit is how long a site may take to accept its Standing, and to send its first report.
 	answerLimit = time.Minute
 	// reportBurst is how many reports may arrive together, as after a stall of the network.
-	reportBurst = 4
+	reportBurst = 4 + fleet.ReportBurst
 )
 
 // linkConfig keeps a link small. The hub waits longer than a site before it pings, so only the site does. The
@@ -90,6 +90,12 @@ func (all links) remove(k *link) {
 	}
 }
 
+func (all links) wake() {
+	for _, k := range all {
+		k.wake()
+	}
+}
+
 func (all links) end(why string) {
 	for _, k := range all {
 		k.end(errors.New(why))
@@ -120,7 +126,7 @@ func (h *Hub) serveLink(ctx context.Context, k *link) {
 	var told []byte
 	for ctx.Err() == nil {
 		standing := h.standingOf(k)
-		if text, _ := json.Marshal(standing); !bytes.Equal(text, told) { // it has only strings and a number
+		if text, _ := json.Marshal(standing); !bytes.Equal(text, told) { // it has only strings and numbers
 			if err := k.tell(ctx, text); err != nil {
 				k.end(fmt.Errorf("tell its standing: %w", err))
 				return
@@ -143,7 +149,7 @@ func (h *Hub) standingOf(k *link) fleet.Standing {
 	if k.site == nil {
 		return fleet.Standing{Protocol: k.protocol}
 	}
-	return fleet.Standing{Protocol: k.protocol, Name: k.site.stored.Name, Labels: k.site.stored.Labels}
+	return fleet.Standing{Protocol: k.protocol, Name: k.site.stored.Name, Labels: k.site.stored.Labels, Order: k.site.order}
 }
 
 func (k *link) tell(ctx context.Context, standing []byte) error {

@@ -23,6 +23,7 @@ func (h *Hub) servePage(c caller, r *http.Request) (any, error) {
 		return p, nil
 	}
 	p.Sites = h.visibleSites(c, selector, q.Site)
+	p.Rollouts = h.visibleRollouts(c)
 	if selector.Empty() && c.mayListApplicants() { // they have no labels
 		p.Waiting = h.Applicants()
 	}

@@ -41,7 +41,7 @@ func (h *Hub) visit(r *http.Request, rights authorizer.UnconditionalAuthorizer, 
 	if !ok {
 		return visit{}, errNoUser
 	}
-	id := siteID{r.PathValue("namespace"), r.PathValue("name")}
+	id := objectID{r.PathValue("namespace"), r.PathValue("name")}
 	level := remote.Highest(func(level remote.Level) bool {
 		decision, _, _ := rights.Authorize(r.Context(), authorizer.AttributesRecord{ // an error grants nothing
 			User: who, Verb: string(level), ResourceRequest: true, APIGroup: fleet.HubGroup, APIVersion: Resource.Version,

@@ -39,7 +39,7 @@ func clamp[T int | int64](n, most T) T { return min(max(n, 0), most) }
 
 // cleanReport returns r with each field bounded. It counts the machines and problems that it leaves out.
 func cleanReport(r fleet.Report) fleet.Report {
-	out := fleet.Report{SeesCluster: r.SeesCluster}
+	out := fleet.Report{SeesCluster: r.SeesCluster, Answers: fleet.Answers{Upgrade: cleanProgress(r.Answers.Upgrade)}}
 	for _, m := range r.Machines {
 		name := clean(m.Name, maxName)
 		if name == "" || len(out.Machines) == maxMachines || hasMachine(out.Machines, name) {
@@ -69,6 +69,15 @@ func cleanReport(r fleet.Report) fleet.Report {
 	return out
 }
 
+// cleanProgress returns no progress for a phase that this release does not know.
+func cleanProgress(p fleet.Progress) fleet.Progress {
+	switch p.Phase {
+	case fleet.PhasePreparing, fleet.PhaseApplying, fleet.PhaseDone, fleet.PhaseFailed, fleet.PhaseRefused:
+		return fleet.Progress{Target: clean(p.Target, 2*maxWord), Attempt: clamp(p.Attempt, maxCount), Phase: p.Phase, Message: clean(p.Message, maxText/2)}
+	}
+	return fleet.Progress{}
+}
+
 func hasMachine(all []fleet.Machine, name string) bool {
 	return slices.ContainsFunc(all, func(m fleet.Machine) bool { return m.Name == name })
 }
@@ -77,7 +86,7 @@ func hasMachine(all []fleet.Machine, name string) bool {
 // from that server.
 func merge(nodes []string, reports map[string]*heard) fleet.Report {
 	first := reports[nodes[0]].Report
-	out := fleet.Report{SeesCluster: first.SeesCluster, MoreMachines: first.MoreMachines, MoreProblems: first.MoreProblems}
+	out := fleet.Report{SeesCluster: first.SeesCluster, MoreMachines: first.MoreMachines, MoreProblems: first.MoreProblems, Answers: first.Answers}
 	machines := map[string]fleet.Machine{}
 	problems := map[fleet.Problem]bool{}
 	for i, node := range nodes {

@@ -21,7 +21,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-type siteID struct{ namespace, name string }
+type objectID struct{ namespace, name string }
 
 // storedSite is what the hub keeps of a Site as Kubernetes has it. Nobody changes one.
 type storedSite struct {
@@ -31,7 +31,7 @@ type storedSite struct {
 	status fleet.SiteStatus
 }
 
-func (o *storedSite) id() siteID { return siteID{o.Namespace, o.Name} }
+func (o *storedSite) id() objectID { return objectID{o.Namespace, o.Name} }
 
 // judged reports whether the status is about the present key.
 func (o *storedSite) judged() bool { return o.status.State != "" && o.status.Key == o.key }
@@ -59,10 +59,11 @@ func parseSite(object any) (any, error) {
 
 // site is a Site with one key. Another key makes another site.
 type site struct {
-	id       siteID
+	id       objectID
 	stored   *storedSite
 	refused  bool             // another Site had its name or its key
 	status   fleet.SiteStatus // as it is to be stored; replaced, and never changed in place
+	order    fleet.Order
 	links    links
 	reports  map[string]*heard // by node
 	agents   map[fleet.AgentID]*agent
@@ -71,11 +72,12 @@ type site struct {
 	writes   *rate.Limiter
 }
 
+func (s *site) metadata() fleet.Metadata {
+	return fleet.Metadata{Name: s.id.name, Namespace: s.id.namespace, Labels: s.stored.Labels}
+}
+
 func (s *site) public() fleet.Site {
-	return fleet.Site{
-		Metadata: fleet.Metadata{Name: s.id.name, Namespace: s.id.namespace, Labels: s.stored.Labels},
-		Spec:     fleet.SiteSpec{Key: s.stored.key}, Status: s.status,
-	}
+	return fleet.Site{Metadata: s.metadata(), Spec: fleet.SiteSpec{Key: s.stored.key}, Status: s.status}
 }
 
 // Sites returns all Sites by name, or none unless the Hub is Ready. Their status may be newer than the stored one. Nobody may change
@@ -126,7 +128,7 @@ func (h *Hub) followSites(ctx context.Context, running *sync.WaitGroup) error {
 	if err := informer.SetTransform(parseSite); err != nil {
 		return err
 	}
-	first := map[siteID]*storedSite{} // nil once they are loaded
+	first := map[objectID]*storedSite{} // nil once they are loaded
 	if err := follow(ctx, h, running, informer, func(o *storedSite, deleted bool) {
 		switch {
 		case first == nil:
@@ -180,9 +182,7 @@ func (h *Hub) observe(o *storedSite, deleted bool) {
 	}
 	relabeled := !maps.Equal(s.stored.Labels, o.Labels)
 	if s.stored = o; relabeled {
-		for _, k := range s.links {
-			k.wake()
-		}
+		s.links.wake()
 	}
 	h.enqueue(s)
 }

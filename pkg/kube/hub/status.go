@@ -96,12 +96,12 @@ func (s *site) reporters() []string {
 func (h *Hub) refresh(s *site, now time.Time) {
 	switch {
 	case len(s.reports) > 0:
-		since, admission := s.status.Since, s.status.Admission
+		since, before := s.status.Since, s.status
 		if !online(s.status.State) {
 			since = cleanTime(now)
 		}
 		s.status = statusOf(merge(s.reporters(), s.reports), roomFor(len(h.sites)))
-		s.status.Key, s.status.Since, s.status.Admission = s.stored.key, since, admission
+		s.status.Key, s.status.Since, s.status.Admission, s.status.Turns = s.stored.key, since, before.Admission, before.Turns
 	case h.isOffline(s, now):
 		s.status.State, s.status.Since = fleet.Offline, cleanTime(cmp.Or(s.lost, h.began))
 	}

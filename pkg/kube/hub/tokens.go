@@ -84,7 +84,7 @@ func (h *Hub) checkToken(text string, now time.Time) (storedToken, error) {
 
 // spent reports whether t is for one Site, and that does not wait for it any more.
 func (h *Hub) spent(t storedToken) bool {
-	s := h.sites[siteID{t.Namespace, t.Name}]
+	s := h.sites[objectID{t.Namespace, t.Name}]
 	return t.Name != "" && (s == nil || s.refused || s.stored.key != "" || s.stored.token != t.id)
 }
 
@@ -97,7 +97,7 @@ func (h *Hub) redeem(ctx context.Context, k *link) error {
 	if !applies {
 		return nil
 	}
-	err = h.change(ctx, siteID{t.Namespace, t.Name}, func(u *unstructured.Unstructured) error {
+	err = h.change(ctx, objectID{t.Namespace, t.Name}, func(u *unstructured.Unstructured) error {
 		if keyIn(u) != "" || u.GetAnnotations()[tokenAnnotation] != t.id {
 			return nil // another link came first, perhaps of the same site
 		}
@@ -143,7 +143,7 @@ func (h *Hub) listTokens(c caller) fleet.TokenList {
 		}
 	}
 	h.mu.Unlock()
-	visible := c.lister()
+	visible := c.lister(fleet.Resource)
 	all = slices.DeleteFunc(all, func(t fleet.Token) bool { return t.Name != "" && !visible(t.Namespace) })
 	slices.SortFunc(all, func(a, b fleet.Token) int { return cmp.Compare(a.ID, b.ID) })
 	return fleet.TokenList{Tokens: all}
@@ -195,7 +195,7 @@ func (h *Hub) createToken(ctx context.Context, c caller, r fleet.TokenRequest) (
 
 // reserve makes the Site of r wait for the token id. undo deletes a Site that it has made.
 func (h *Hub) reserve(ctx context.Context, c caller, r fleet.TokenRequest, id string) (undo func(), err error) {
-	at := siteID{r.Namespace, r.Name}
+	at := objectID{r.Namespace, r.Name}
 	mark := func(u *unstructured.Unstructured) error {
 		if keyIn(u) != "" {
 			return refuse(http.StatusConflict, "the Site %s has a key already: delete it first, or approve the new site with --replace", r.Name)
@@ -221,7 +221,7 @@ func (h *Hub) revokeToken(ctx context.Context, c caller, id string) error {
 	if !ok {
 		return refuse(http.StatusNotFound, "the hub has no token with this ID")
 	}
-	if at := (siteID{t.Namespace, t.Name}); t.Name != "" && !c.may("create", siteID{namespace: t.Namespace}) {
+	if at := (objectID{t.Namespace, t.Name}); t.Name != "" && !c.may("create", fleet.Resource, objectID{namespace: t.Namespace}) {
 		if err := c.check("update", at); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/cairn-os/cairn/pkg/fleet"
@@ -20,10 +21,12 @@ const (
 )
 
 // stale reports whether the stored status differs from the true one.
-func (s *site) stale() bool {
-	want, _ := json.Marshal(s.status) // its times are clean, or were JSON before
-	have, _ := json.Marshal(s.stored.status)
-	return !bytes.Equal(want, have)
+func (s *site) stale() bool { return !sameJSON(s.status, s.stored.status) }
+
+func sameJSON[T any](a, b T) bool {
+	want, _ := json.Marshal(a) // its times are clean, or were JSON before
+	have, _ := json.Marshal(b)
+	return bytes.Equal(want, have)
 }
 
 func (h *Hub) enqueue(s *site) {
@@ -40,14 +43,14 @@ func (h *Hub) writeStatuses(ctx context.Context) {
 			return
 		}
 		if uid, status, due := h.dueStatus(id); due && ctx.Err() == nil {
-			h.noteWrite(id, h.writeStatus(ctx, id, uid, status))
+			h.noteWrite(id, h.writeStatus(ctx, Resource, id, uid, status))
 		}
 		h.queue.Done(id)
 	}
 }
 
 // dueStatus returns what to write now. It queues a site for later that has caused too many writes.
-func (h *Hub) dueStatus(id siteID) (uid types.UID, status fleet.SiteStatus, due bool) {
+func (h *Hub) dueStatus(id objectID) (uid types.UID, status fleet.SiteStatus, due bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	s := h.sites[id]
@@ -63,7 +66,7 @@ func (h *Hub) dueStatus(id siteID) (uid types.UID, status fleet.SiteStatus, due 
 	return s.stored.UID, s.status, true
 }
 
-func (h *Hub) writeStatus(ctx context.Context, id siteID, uid types.UID, status fleet.SiteStatus) error {
+func (h *Hub) writeStatus(ctx context.Context, resource schema.GroupVersionResource, id objectID, uid types.UID, status any) error {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
 	patch, err := json.Marshal([]map[string]any{
@@ -72,12 +75,12 @@ func (h *Hub) writeStatus(ctx context.Context, id siteID, uid types.UID, status 
 	if err != nil {
 		return err
 	}
-	_, err = h.statuses.Resource(Resource).Namespace(id.namespace).
+	_, err = h.statuses.Resource(resource).Namespace(id.namespace).
 		Patch(ctx, id.name, types.JSONPatchType, patch, metav1.PatchOptions{FieldManager: manager}, "status")
 	return err
 }
 
-func (h *Hub) noteWrite(id siteID, err error) {
+func (h *Hub) noteWrite(id objectID, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err == nil || apierrors.IsNotFound(err) {

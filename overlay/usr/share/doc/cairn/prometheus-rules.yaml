@@ -293,3 +293,13 @@ groups:
       description: >-
         See `cairnctl fleet waiting`. Approve those that are yours. If a
         stranger waits, revoke the token.
+
+  - alert: CairnRolloutStopped
+    expr: max by (rollout, rollout_namespace) (cairn_rollout_stopped) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A rollout has stopped.
+      description: >-
+        `cairnctl fleet rollout status {{ $labels.rollout }}` names the sites
+        that have failed, and why.

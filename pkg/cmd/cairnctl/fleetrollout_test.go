@@ -1,0 +1,60 @@
+package main
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/cairn-os/cairn/pkg/fleet"
+)
+
+const rolloutsPath = "/apis/fleet.cairn-os.io/v1/namespaces/kube-system/rollouts"
+
+func TestRolloutCommands(t *testing.T) {
+	r := fleet.Rollout{
+		Metadata: fleet.RolloutMetadata{Metadata: fleet.Metadata{Name: "release", Namespace: fleet.Everywhere}},
+		Spec:     fleet.RolloutSpec{Version: "1.4.2", Attempt: 2, Soak: "1h", Waves: []fleet.Wave{{Share: "10%"}, {Share: "100%"}}},
+		Status: fleet.RolloutStatus{
+			Phase: fleet.RolloutStopped, Waves: []fleet.Tally{{fleet.TurnFailed: 2}, {fleet.TurnWaiting: 18}},
+			Sites: []fleet.Straggler{{Name: "shop-1", State: fleet.TurnFailed, Message: "no\x1b[2J luck"}},
+		},
+	}
+	running := r
+	running.Status.Phase = fleet.RolloutRunning
+	changes := hubAt(t, map[string]any{
+		"GET " + fleet.SummariesPath: fleet.SummaryList{Rollouts: []fleet.Rollout{r}}, "GET " + fleet.ApplicantsPath: fleet.ApplicantList{},
+		"POST " + rolloutsPath: http.StatusConflict, "PATCH " + rolloutsPath + "/release": running, "DELETE " + rolloutsPath + "/release": r,
+	})
+	for _, tt := range []struct {
+		line       string
+		code       int
+		want, sent string
+	}{
+		{"status", exitFailed, "Rollouts  release stopped (0/20)", ""},
+		{"rollout status", exitFailed, "release  kube-system  1.4.2   Stopped", ""},
+		{"rollout status -o json", exitFailed, `"rollouts": [`, ""},
+		{"rollout status Release --wait", exitFailed, "1     10%   0/2 done, 2 failed", ""},
+		{"rollout status release", exitFailed, "luck\nand 1 more", ""},
+		{"rollout status release -n north", exitFailed, `no rollout "release"`, ""},
+		{"rollout status --wait", exitUsage, "need the name", ""},
+		{"rollout start v1.4.3", exitOK, "is running", `[{"op":"add","path":"/spec/downgrade","value":false},` +
+			`{"op":"add","path":"/spec/pause","value":false},{"op":"add","path":"/spec/version","value":"1.4.3"}]`},
+		{"rollout start 1.4.3 --wave ring=pilot --wave 10%", exitOK, "", `"values":["pilot"]}]}},{"share":"10%"},{"share":"100%"}]`},
+		{"rollout start 1.4.3 --soak 2d --selector=", exitOK, "", `"/spec/selector","value":{}},{"op":"add","path":"/spec/soak","value":"48h0m0s"}`},
+		{"rollout start 1.4.3 --wave 10", exitUsage, "a share such as 10%", ""},
+		{"rollout start 1.4.3 -l a=b=c", exitUsage, "no label selector", ""},
+		{"rollout pause release", exitOK, "", `"/spec/pause","value":true`},
+		{"rollout resume release --max-failed 2", exitOK, "", `"/spec/maxFailed","value":2},{"op":"add","path":"/spec/pause","value":false`},
+		{"rollout retry release", exitOK, "", `"/spec/attempt","value":3`},
+		{"rollout remove release", exitOK, "is removed", "DELETE"},
+	} {
+		out, errs, code := cairnctl(t, paths{}, strings.Fields("fleet "+tt.line)...)
+		sent := ""
+		for out += errs; len(changes) > 0; {
+			sent = <-changes // a start first tries to create
+		}
+		if code != tt.code || !strings.Contains(out, tt.want) || strings.Contains(out, "\x1b") || !strings.Contains(sent, tt.sent) || (sent == "") != (tt.sent == "") {
+			t.Errorf("fleet %s = %d, and sends %q:\n%s\nwant %d, %q and %q", tt.line, code, sent, out, tt.code, tt.sent, tt.want)
+		}
+	}
+}
