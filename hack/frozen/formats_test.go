@@ -93,6 +93,13 @@ var formats = []format{
 		{"crd", "pkg/kube/hub", "definitions.yaml"},
 		{"token", "pkg/kube/hub", "tokenType tokenPrefix tokenField tokenAnnotation storedToken"},
 	}},
+	{name: "bundle", version: "pkg/fleet/bundle.format", note: "A workstation signs what sites of any release read.", parts: []part{
+		{"signed", "pkg/fleet/bundle", "Head Part signatureUse headKey signatureKey ManifestsDir configOf*"},
+		{"secret", "pkg/fleet/bundle", "*Secret OutcomeAnnotation orderKey Edition"},
+		{"link", "pkg/fleet", "BundlePath BundleParameter BundleResource"},
+		{"record", "pkg/fleet/trial", "recordFile record"},
+		{"config", "pkg/config/sources", "Bundle"},
+	}},
 	{name: "offline", version: "pkg/kube/offline.recordVersion", parts: []part{{"record", "pkg/kube/offline", "FileName record optOut"}}},
 	{name: "images", version: "pkg/kube/imagecache.Path", parts: []part{
 		{"offer", "pkg/kube/imagecache", "Path *Parameter offer"},
@@ -194,7 +201,7 @@ var notFormats = map[string]string{
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, OCI, LUKS or Tang defines it": `
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
-		pkg/fleet/client.*ubeconfig* pkg/fleet/site.node pkg/fleet/site.Upgrader.apply pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
+		pkg/fleet/client.*ubeconfig* pkg/fleet/bundle.checkManifest pkg/fleet/site.node pkg/fleet/site.Upgrader.apply pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
 	"it reads a part of another format":       "pkg/backup/stage.Access.add pkg/fleet/site.upgrade*",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",

@@ -69,7 +69,7 @@ func TestNativeHub(t *testing.T) {
 	shop := openShop(t, "kiosk-router", "10.88.0.232", "")
 	f := newFleet(t)
 	hub := startHub(f, "head-office", "10.88.0.231")
-	spec := siteServer("kiosk", shop, hub, does(t, hub, "cairnctl fleet token create"), "")
+	spec := signer(t, hub)(siteServer("kiosk", shop, hub, does(t, hub, "cairnctl fleet token create"), ""))
 	spec.files = map[string][]byte{layout.ServerDir + "/manifests/prices.yaml.txt": []byte("{apiVersion: v1, kind: ConfigMap, metadata: {name: prices}}")}
 	server := f.mustStart(spec)
 
@@ -85,6 +85,10 @@ func TestNativeHub(t *testing.T) {
 	shows(t, hub, "kubectl get sites -l ring=pilot --no-headers", `^shop-0421 +Unhealthy .*`+regexp.QuoteMeta(builtImage(t).Release.Version))
 	answers(t, hub, "cairnctl fleet waiting", `^No site waits`)
 	commandsReachServer(t, hub, "shop-0421", "kiosk")
+
+	pushes(t, hub, "config/all.yaml", "ssh_authorized_keys: ["+stays+"]")
+	shows(t, hub, "cairnctl fleet rollout status bundle", `is done\.\n1/1 done`)
+	admitsOnlyWhoStays(t, server)
 
 	answers(t, hub, "cairnctl fleet remove shop-0421", `is removed`)
 	fails(t, hub, "kubectl get site shop-0421", `NotFound`)

@@ -53,7 +53,7 @@ func TestNativeWaves(t *testing.T) {
 	shows(t, hub, "cairnctl fleet status", `(?s)^3 sites: 3 healthy.*Versions +0\.4\.0 \(3\)`)
 
 	answers(t, hub, "cairnctl fleet rollout start "+built.Release.Version, `Rollout release`)
-	shows(t, hub, "cairnctl fleet rollout status release", `quay +refused +it runs the newer release 0\.4\.0`)
+	showsError(t, hub, "cairnctl fleet rollout status release", `quay +refused +it runs the newer release 0\.4\.0`)
 	answers(t, hub, "cairnctl fleet rollout remove release", `is removed`)
 	shows(t, f.at("market"), "kubectl get upgrades 2>&1", `No resources found`)
 }

@@ -116,6 +116,7 @@ var checks = map[string]func(string) string{
 	"hubPort":   hubPort,
 	"hubURL":    hubURL,
 	"hubToken":  hubToken,
+	"signer":    signer,
 	"allowance": matches(`^(view|operate|admin)$`, "must be view, operate or admin"),
 
 	"deadline":     within("1m", "2h", "10m"),

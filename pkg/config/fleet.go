@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strconv"
 
+	"golang.org/x/crypto/ssh"
+
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/layout"
 )
@@ -25,6 +27,16 @@ type Fleet struct {
 	Token string `yaml:"token,omitempty" check:"hubToken" secret:""`
 	// Allow is the most that the hub's users may do here: view, operate or admin. Default: operate. Example: view
 	Allow Allowance `yaml:"allow,omitempty" check:"allowance"`
+	// Signers are the public SSH keys whose bundles this machine takes. Whoever has one of them can become root here. Default: none.
+	// Example:
+	//	- ssh-ed25519
+	//	  AAAAC3NzaC1lZDI1NTE5AAAAIErxru/WuVbx6B97wBqyJUVytlRHXXxGQ8GCMYvgg5wR
+	Signers []string `yaml:"signers,omitempty" check:"signer"`
+}
+
+// IsZero reports whether no key is set.
+func (f Fleet) IsZero() bool {
+	return f.URL == "" && f.Token == "" && f.Allow == "" && len(f.Signers) == 0
 }
 
 // Allowance is the most that a hub may do at a site.
@@ -56,6 +68,14 @@ func hubToken(v string) string {
 	return unless(whole, "must be a whole token of the hub, K10<64 hexadecimal digits>::ID:SECRET; copy it again")
 }
 
+// signer refuses options and certificates, because nothing would enforce what they say.
+func signer(v string) string {
+	key, _, options, rest, err := ssh.ParseAuthorizedKey([]byte(v))
+	_, certificate := key.(*ssh.Certificate)
+	plain := err == nil && len(options) == 0 && len(rest) == 0 && !certificate
+	return unless(plain, "must be one public SSH key without options, such as: ssh-ed25519 AAAA... comment")
+}
+
 // serverPorts are the TCP ports on which a server may listen already. Package firewall names those that layout does not.
 var serverPorts = []int{22, 53, layout.StorePort, layout.APIPort, layout.BalancerPort, 6445, 6446, 6447, 6448, 10248, 10249, 10250, 10256, 10257, 10259}
 
@@ -73,7 +93,7 @@ func (m *merger) checkFleet(c *Config) {
 	switch f := c.Cairn.Fleet; {
 	case f.URL != "" && f.Token == "":
 		m.lacks("needs cairn.fleet.token as well; `cairnctl fleet token create` prints one on the hub", "cairn", "fleet", "url")
-	case f.URL == "" && f != Fleet{}:
+	case f.URL == "" && !f.IsZero():
 		m.lacks("needs cairn.fleet.url as well, the https://HOST of the hub", "cairn", "fleet")
 	}
 }

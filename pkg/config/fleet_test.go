@@ -1,6 +1,7 @@
 package config
 
 import (
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -22,6 +23,9 @@ func TestFleetKeys(t *testing.T) {
 		{"hub: {port: 65536}", "must be 1 to 65535"},
 		{"fleet: {url: 'https://hub'}", "needs cairn.fleet.token"},
 		{"fleet: {allow: view}", "needs cairn.fleet.url"},
+		{"fleet: {signers: [ssh-ed25519 AAAA]}", "must be one public SSH key"},
+		{"fleet: {signers: ['github:nora']}", "must be one public SSH key"},
+		{"fleet: {signers: ['restrict ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIErxru/WuVbx6B97wBqyJUVytlRHXXxGQ8GCMYvgg5wR']}", "without options"},
 		{"fleet: {allow: all}", "must be view, operate or admin"},
 		{"fleet: {url: 'http://hub'}", "must be https://HOST"},
 		{"fleet: {url: 'https://hub/shops'}", "must be https://HOST"},
@@ -44,11 +48,11 @@ func TestNewMachinesGetTheFleet(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, role := range []string{RoleServer, RoleAgent, RoleWitness} {
-		if next := c.PassedOn(role).Cairn; next.Fleet != c.Cairn.Fleet || next.Hub.Port != 0 {
+		if next := c.PassedOn(role).Cairn; !reflect.DeepEqual(next.Fleet, c.Cairn.Fleet) || next.Hub.Port != 0 {
 			t.Errorf("a new %s gets %+v and %+v; want the fleet, and no second hub", role, next.Fleet, next.Hub)
 		}
 	}
-	if next, withheld := c.PassedOnToAnybody(); next.Cairn.Fleet != (Fleet{}) || !slices.Contains(withheld, "cairn.fleet") {
+	if next, withheld := c.PassedOnToAnybody(); !next.Cairn.Fleet.IsZero() || !slices.Contains(withheld, "cairn.fleet") {
 		t.Errorf("any device gets %+v, and is told that %q is withheld", next.Cairn.Fleet, withheld)
 	}
 }

@@ -1,9 +1,21 @@
 package fleet
 
+import "net/http"
+
+const (
+	// BundlePath takes a PUT of the Bundle that BundleParameter names, as the JSON of its data. The hub first sends it without its parts. If
+	// the site answers with StatusSendParts, it sends the whole.
+	BundlePath      = "/bundle"
+	BundleParameter = "name"
+	StatusSendParts = http.StatusAccepted
+)
+
 // Order is what the hub wants of a site. The site does the rest alone, also without its link.
 type Order struct {
 	// Upgrade has a version as its Target.
 	Upgrade Task `json:"upgrade,omitzero"`
+	// Bundle has the name of a Bundle as its Target.
+	Bundle Task `json:"bundle,omitzero"`
 }
 
 // Task is one part of an Order. The zero Task says that no Rollout selects the site.
@@ -50,4 +62,5 @@ func (p Progress) Answers(t Task) bool {
 // Answers are those of a site to the parts of its Order.
 type Answers struct {
 	Upgrade Progress `json:"upgrade,omitzero"`
+	Bundle  Progress `json:"bundle,omitzero"`
 }

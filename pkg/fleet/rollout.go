@@ -10,13 +10,13 @@ import (
 )
 
 const (
-	// RolloutResource is that of Rollouts in Group.
-	RolloutResource = "rollouts"
+	// The resources of Rollouts and of Bundles in Group. A Bundle has a bundle.Signed as its data.
+	RolloutResource, BundleResource = "rollouts", "bundles"
 	// Everywhere is the namespace whose Rollouts select among the Sites of all namespaces. Any other Rollout selects among those of its own.
 	Everywhere = "kube-system"
 )
 
-// Rollout brings sites to a release, wave by wave. The hub's definitions.yaml explains its fields for `kubectl explain`.
+// Rollout brings sites to a release or a bundle, wave by wave. The hub's definitions.yaml explains its fields for `kubectl explain`.
 type Rollout struct {
 	Metadata RolloutMetadata `json:"metadata"`
 	Spec     RolloutSpec     `json:"spec"`
@@ -49,6 +49,7 @@ func (r Rollout) Scope() string {
 type RolloutSpec struct {
 	Selector  *Selector `json:"selector,omitempty"` // nil: all
 	Version   string    `json:"version,omitempty"`
+	Bundle    string    `json:"bundle,omitempty"` // the name of one in its namespace
 	Downgrade bool      `json:"downgrade,omitempty"`
 	Waves     []Wave    `json:"waves,omitempty"`
 	Soak      string    `json:"soak,omitempty"`    // as for time.ParseDuration
@@ -59,7 +60,12 @@ type RolloutSpec struct {
 }
 
 // Target names what is rolled out, for people.
-func (s RolloutSpec) Target() string { return s.Version }
+func (s RolloutSpec) Target() string {
+	if s.Version != "" && s.Bundle != "" {
+		return s.Version + " and " + s.Bundle
+	}
+	return s.Version + s.Bundle
+}
 
 // Wave has a Selector or a Share. A share such as 10% includes the sites of all waves before it.
 type Wave struct {

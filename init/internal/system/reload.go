@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
 	"strings"
@@ -35,7 +34,7 @@ func (h handler) Reload(try time.Duration) error {
 }
 
 // reload applies the configuration as it is on the disk now, and reports the result in the status. With try above 0 it applies the
-// config file on trial, and the channel receives when that time is over. With 0 it drops such a config file.
+// config files on trial, and the channel receives when that time is over. With 0 it drops such config files.
 func reload(ctx context.Context, m *machine, try time.Duration) (ends <-chan time.Time) {
 	if len(m.install.Cluster) > 0 {
 		if err := becomeNode(ctx, m); err != nil {
@@ -50,7 +49,7 @@ func reload(ctx context.Context, m *machine, try time.Duration) (ends <-chan tim
 	next.Reloads, next.ReloadError, next.TryEndsS = next.Reloads+1, "", 0
 	if try > 0 {
 		ends, next.TryEndsS = time.After(try), status.InSeconds(m.opt.Since()+try)
-	} else if err := os.Remove(sources.Trial); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	} else if err := errors.Join(os.RemoveAll(sources.Trial), os.RemoveAll(sources.BundleTrial)); err != nil {
 		m.log.Print(err)
 	}
 	all, c, document, err := reread(m, &next)

@@ -106,6 +106,9 @@ func (m Machine) Confirm(ctx context.Context) error {
 		return err
 	}
 	document, err := os.ReadFile(filepath.Join(m.Root, sources.Trial))
+	if _, noBundle := os.Stat(filepath.Join(m.Root, sources.BundleTrial)); err != nil && noBundle == nil {
+		return errors.New("the config on trial is that of a bundle, and the machine confirms it by itself; see `cairnctl help bundles`")
+	}
 	if errors.Is(err, fs.ErrNotExist) || st.Config == nil {
 		return errors.New("no configuration is on trial; `cairnctl config show` prints the one that runs")
 	}

@@ -87,6 +87,14 @@ func (c Client) Do(ctx context.Context, r Request, out any) error {
 	return nil
 }
 
+// Apply creates the object at path, or sets its fields, by server-side apply. Fields that an earlier Apply has set and o lacks go.
+func (c Client) Apply(ctx context.Context, path string, o any) error {
+	return c.Do(ctx, Request{
+		Method: http.MethodPatch, Path: path, Query: url.Values{"fieldManager": {"cairnd"}, "force": {"true"}},
+		Body: o, ContentType: "application/apply-patch+yaml",
+	}, nil)
+}
+
 // Open sends a request and returns the body of the answer, which the caller must close. It returns a *StatusError for an answer
 // that is not a success, and an *UnreachableError if there is none.
 func (c Client) Open(ctx context.Context, r Request) (io.ReadCloser, error) {

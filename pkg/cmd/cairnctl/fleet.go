@@ -42,7 +42,7 @@ const usesKubeconfig = "uses-kubeconfig"
 func fleetCommand() *cobra.Command {
 	cmd := group("fleet", "See and manage the sites of a hub", fleetLong,
 		fleetStatusCommand(), fleetWaitingCommand(), fleetApproveCommand(), fleetRemoveCommand(), fleetTokenCommand(),
-		fleetPageCommand(), fleetRolloutCommand(), fleetKubeconfigCommand(), fleetSSHCommand())
+		fleetPageCommand(), fleetRolloutCommand(), fleetPushCommand(), fleetKubeconfigCommand(), fleetSSHCommand())
 	cmd.Annotations[usesKubeconfig] = "true"
 	return cmd
 }

@@ -109,11 +109,8 @@ func (f *rolloutFlags) place() fleet.Metadata {
 	return fleet.Metadata{Name: strings.ToLower(f.at.Name), Namespace: cmp.Or(f.at.Namespace, fleet.Everywhere)}
 }
 
-// start creates or changes the rollout.
-func (f *rolloutFlags) start(fields client.Fields) (fleet.Rollout, error) {
-	r, err := askHub(f.cmd, func(c client.Client, ctx context.Context) (fleet.Rollout, error) {
-		return c.StartRollout(ctx, f.place(), fields)
-	})
+// await returns a rollout that was just started, or with --wait how it has ended.
+func (f *rolloutFlags) await(r fleet.Rollout, err error) (fleet.Rollout, error) {
 	if err == nil && f.wait {
 		return awaitRollout(f.cmd, r)
 	}
@@ -135,7 +132,9 @@ func fleetRolloutStartCommand() *cobra.Command {
 			return fleet.Rollout{}, err
 		}
 		fields["version"], fields["downgrade"] = strings.TrimPrefix(args[0], "v"), *downgrade
-		return flags.start(fields)
+		return flags.await(askHub(cmd, func(c client.Client, ctx context.Context) (fleet.Rollout, error) {
+			return c.StartRollout(ctx, flags.place(), fields)
+		}))
 	}, printRollout)
 }
 

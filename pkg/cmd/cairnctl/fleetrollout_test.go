@@ -1,14 +1,24 @@
 package main
 
 import (
+	"crypto/ed25519"
+	"encoding/pem"
+	"errors"
 	"net/http"
+	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"golang.org/x/crypto/ssh"
 
 	"github.com/cairn-os/cairn/pkg/fleet"
 )
 
-const rolloutsPath = "/apis/fleet.cairn-os.io/v1/namespaces/kube-system/rollouts"
+const (
+	rolloutsPath = "/apis/fleet.cairn-os.io/v1/namespaces/kube-system/rollouts"
+	bundlesPath  = "/apis/fleet.cairn-os.io/v1/namespaces/kube-system/bundles"
+)
 
 func TestRolloutCommands(t *testing.T) {
 	r := fleet.Rollout{
@@ -24,6 +34,7 @@ func TestRolloutCommands(t *testing.T) {
 	changes := hubAt(t, map[string]any{
 		"GET " + fleet.SummariesPath: fleet.SummaryList{Rollouts: []fleet.Rollout{r}}, "GET " + fleet.ApplicantsPath: fleet.ApplicantList{},
 		"POST " + rolloutsPath: http.StatusConflict, "PATCH " + rolloutsPath + "/release": running, "DELETE " + rolloutsPath + "/release": r,
+		"DELETE " + bundlesPath: r,
 	})
 	for _, tt := range []struct {
 		line       string
@@ -55,6 +66,41 @@ func TestRolloutCommands(t *testing.T) {
 		}
 		if code != tt.code || !strings.Contains(out, tt.want) || strings.Contains(out, "\x1b") || !strings.Contains(sent, tt.sent) || (sent == "") != (tt.sent == "") {
 			t.Errorf("fleet %s = %d, and sends %q:\n%s\nwant %d, %q and %q", tt.line, code, sent, out, tt.code, tt.sent, tt.want)
+		}
+	}
+}
+
+func TestFleetPush(t *testing.T) {
+	dir := t.TempDir()
+	key, err := ssh.MarshalPrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), "")
+	if err := errors.Join(err, os.MkdirAll(dir+"/shops/config", 0o755), os.WriteFile(dir+"/shops/config/all.yaml", []byte("cairn: {ntp_servers: [a]}"), 0o600),
+		os.WriteFile(dir+"/key", pem.EncodeToMemory(key), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(dir)
+	changes := hubAt(t, map[string]any{
+		"POST " + bundlesPath: fleet.Rollout{Metadata: fleet.RolloutMetadata{Created: time.Now()}}, "DELETE " + bundlesPath: struct{}{},
+		"POST " + rolloutsPath: fleet.Rollout{Status: fleet.RolloutStatus{Phase: fleet.RolloutRunning}},
+	})
+	for _, tt := range []struct {
+		line       string
+		code       int
+		want, sent string
+	}{
+		{"shops --dry-run", exitOK, "config/all.yaml\nThese files", ""},
+		{"shops", exitUsage, "give --key", ""},
+		{". --key key", exitFailed, "key has no place", ""},
+		{"shops --key shops/config/all.yaml", exitFailed, "the SSH key shops/config/all.yaml", ""},
+		{"shops --key key --wave 100%", exitOK, "Signed with SHA256:", `"kind":"Rollout","metadata":{"name":"bundle","namespace":"kube-system"},"spec":{"bundle":"bundle-20`},
+		{"shops --key key -o json", exitOK, `"phase": "Running"`, `"signature":"`},
+	} {
+		out, errs, code := cairnctl(t, paths{}, strings.Fields("fleet push "+tt.line)...)
+		sent := ""
+		for len(changes) > 0 {
+			sent += <-changes
+		}
+		if code != tt.code || !strings.Contains(out+errs, tt.want) || !strings.Contains(sent, tt.sent) || (sent == "") != (tt.sent == "") {
+			t.Errorf("fleet push %s = %d, %q, %q, and sends %q; want %d, %q and %q", tt.line, code, out, errs, sent, tt.code, tt.want, tt.sent)
 		}
 	}
 }

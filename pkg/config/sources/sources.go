@@ -82,6 +82,9 @@ func Find(root string, line cmdline.Line) (all []config.Source, warnings []strin
 	if s, err := config.ReadSource(filepath.Join(root, Trial)); err == nil {
 		all = WithOwners(all, root, s)
 	}
+	if s, err := config.ReadSource(filepath.Join(root, BundleTrial)); err == nil {
+		all = WithBundle(all, root, s.Data)
+	}
 	generation.MarkAccepted(filepath.Join(root, generation.Dir), all)
 	for i, s := range all {
 		all[i] = substituted(root, s)

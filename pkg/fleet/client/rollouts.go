@@ -90,7 +90,10 @@ func (c Client) judged(ctx context.Context, r fleet.Rollout) (fleet.Rollout, err
 	return r, nil
 }
 
-// RemoveRollout deletes a Rollout. Its sites keep what they run.
+// RemoveRollout deletes a Rollout, and the bundles that were pushed for it. Its sites keep what they run.
 func (c Client) RemoveRollout(ctx context.Context, m fleet.Metadata) error {
-	return c.do(ctx, kubeclient.Request{Method: http.MethodDelete, Path: objectPath(fleet.RolloutResource, m)}, nil)
+	if err := c.do(ctx, kubeclient.Request{Method: http.MethodDelete, Path: objectPath(fleet.RolloutResource, m)}, nil); err != nil {
+		return err
+	}
+	return c.deleteBundles(ctx, m, "")
 }

@@ -71,6 +71,9 @@ func (m *Member) Run(ctx context.Context) {
 	c := &collector{own: newOwn(m.o.Paths.Root, m.o.Node.Name, role), inspector: inspect.New(m.o.Paths).Routine(), api: m.o.Node}
 	var running sync.WaitGroup
 	defer running.Wait()
+	if bundlesRefused(m.o.Fleet) == "" {
+		running.Go(func() { m.trial(c).Run(ctx) })
+	}
 	if m.o.Server {
 		c.roster = m.roster
 		running.Go(func() { m.link(ctx, c.site) })
@@ -131,7 +134,9 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 			Key: key, Agent: agent, URL: m.o.Fleet.URL, Token: m.o.Fleet.Token, Report: report, Proxy: http.ProxyFromEnvironment,
 			Node: m.o.Node.Name, Serial: hardware.Read(root).Serial, Version: info.Version, Log: m.o.Log.With("to", "hub"),
 		}
+		bundles := &Bundles{Admin: m.as("admin"), Fleet: m.o.Fleet}
 		if m.o.Server {
+			o.Bundle = bundles.Follow
 			o.Upgrade = Upgrader{Admin: m.as("admin"), Allow: m.o.Fleet.Allowed(), Window: m.o.Window, Node: m.o.Node.Name, Running: info.Version}.Follow
 		}
 		s, err := New(o)
@@ -139,6 +144,9 @@ func (m *Member) link(ctx context.Context, report func(context.Context) fleet.Re
 			return err
 		}
 		gateway.Register(s.Mux)
+		if m.o.Server {
+			s.Mux.Handle("PUT "+fleet.BundlePath, bundles)
+		}
 		linked := m.serveCommands(ctx, s)
 		m.site.Store(s)
 		s.Run(linked)

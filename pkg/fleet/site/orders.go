@@ -12,7 +12,7 @@ import (
 
 const (
 	// maxAnswers is the room of the Answers in a report. JSON may take six bytes for one.
-	maxAnswers = 6*(maxProgress+maxTarget) + 200
+	maxAnswers = 2 * (6*(maxProgress+maxTarget) + 100)
 	// maxProgress and maxTarget bound those texts of a Progress, in bytes.
 	maxProgress, maxTarget = 256, 64
 	// stepLimit bounds one call of a Follower.
@@ -48,7 +48,10 @@ type part struct {
 
 func newOrders(o Options) *orders {
 	all := &orders{interval: o.Interval, log: o.Log, told: make(chan struct{}), answered: make(chan struct{})}
-	all.parts = []part{{"upgrade", o.Upgrade, func(o fleet.Order) fleet.Task { return o.Upgrade }, &all.progress.Upgrade}}
+	all.parts = []part{
+		{"upgrade", o.Upgrade, func(o fleet.Order) fleet.Task { return o.Upgrade }, &all.progress.Upgrade},
+		{"bundle", o.Bundle, func(o fleet.Order) fleet.Task { return o.Bundle }, &all.progress.Bundle},
+	}
 	return all
 }
 

@@ -60,7 +60,7 @@ func (p *pacer) admit(r fleet.Report, now time.Time) bool {
 func digest(r fleet.Report) (d digests, size int) {
 	machines, _ := json.Marshal(r.Machines) // fit has made sure that it can be written
 	whole, _ := json.Marshal(r)
-	urgent := []string{fmt.Sprint(r.SeesCluster, r.Roster, phaseOf(r.Answers.Upgrade))}
+	urgent := []string{fmt.Sprint(r.SeesCluster, r.Roster, phaseOf(r.Answers.Upgrade), phaseOf(r.Answers.Bundle))}
 	facts := []string{string(machines), fmt.Sprint(r.MoreMachines, r.Answers)}
 	for _, m := range r.Machines {
 		urgent = append(urgent, fmt.Sprintln(m.Name, m.Ready, m.Version))

@@ -38,8 +38,8 @@ type Options struct {
 	// It cuts the result to size, and does not change it.
 	Report func(context.Context) fleet.Report
 
-	// Upgrade follows that part of the hub's Order. Without it the site does not answer.
-	Upgrade Follower
+	// Upgrade and Bundle follow those parts of the hub's Order. Without one the site does not answer it.
+	Upgrade, Bundle Follower
 
 	// Node, Serial and Version go into the Hello. The default of Node is "server".
 	Node, Serial, Version string

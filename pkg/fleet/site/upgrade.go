@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"reflect"
 	"slices"
 	"strconv"
@@ -70,6 +69,8 @@ func (u *upgradeObject) progress(t fleet.Task) fleet.Progress {
 		return t.Answer(fleet.PhaseRefused, s.Summary)
 	case failed != nil:
 		return t.Answer(fleet.PhaseFailed, failed.Name+": "+failed.Message)
+	case s.Phase == "Done":
+		return t.Answer(fleet.PhaseDone, "")
 	case awaited == nil && len(s.Nodes) > 0:
 		return t.Answer(fleet.PhaseDone, s.Summary)
 	case u.Spec.Pause:
@@ -184,12 +185,8 @@ func (g Upgrader) apply(ctx context.Context, api kubeclient.Client, version, att
 	if g.Window.Start != "" {
 		spec["window"] = g.Window
 	}
-	return api.Do(ctx, kubeclient.Request{
-		Method: http.MethodPatch, Path: upgradesPath + "/" + hubUpgrade, ContentType: "application/apply-patch+yaml",
-		Query: url.Values{"fieldManager": {"cairn-hub"}, "force": {"true"}},
-		Body: object{
-			"apiVersion": "cairn-os.io/v1", "kind": "Upgrade", "spec": spec,
-			"metadata": object{"name": hubUpgrade, "annotations": object{attemptAnnotation: attempt}},
-		},
-	}, nil)
+	return api.Apply(ctx, upgradesPath+"/"+hubUpgrade, object{
+		"apiVersion": "cairn-os.io/v1", "kind": "Upgrade", "spec": spec,
+		"metadata": object{"name": hubUpgrade, "annotations": object{attemptAnnotation: attempt}},
+	})
 }

@@ -22,10 +22,12 @@ import (
 	"net/netip"
 	"path/filepath"
 	"slices"
+	"sync"
 	"text/template"
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	genericapiserver "k8s.io/apiserver/pkg/server"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/informers"
@@ -36,6 +38,7 @@ import (
 
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
 	"github.com/cairn-os/cairn/pkg/config"
+	"github.com/cairn-os/cairn/pkg/kube/addons/bundled"
 	"github.com/cairn-os/cairn/pkg/kube/addons/deploy"
 	"github.com/cairn-os/cairn/pkg/kube/addons/enabled"
 	"github.com/cairn-os/cairn/pkg/kube/addons/helm"
@@ -157,7 +160,7 @@ func (s *Server) Controllers() []control.Controller {
 	return []control.Controller{
 		controller("addons", s.applyObjects), controller("load balancer", s.balance), controller("charts", s.installCharts),
 		controller("virtual IP", s.holdAddress), controller("kept objects", s.reviewKept), controller("volumes", s.keepVolumes),
-		controller("refused pods", s.retryRefused), controller("network policies", s.showPods),
+		controller("refused pods", s.retryRefused), controller("network policies", s.showPods), controller("bundle", s.applyBundle),
 	}
 }
 
@@ -213,6 +216,25 @@ func (s *Server) holdAddress(ctx context.Context, _ kubernetes.Interface) error 
 	return virtualip.Hold(ctx, s.virtualIP())
 }
 
+func (s *Server) charts(ctx context.Context, client kubernetes.Interface) *helm.Controller {
+	options := helm.Options{
+		Client: client, Dynamic: s.dynamic, Applier: s.applier, Static: filepath.Join(s.Dir, "static"), Log: s.Log,
+		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translator(s.nodes)}, Registries: s.Registries,
+	}
+	if !s.Cluster.Disabled(enabled.DNS) {
+		options.Resolver = helm.Resolver{Address: s.Settings.DNSIPs()[0], Domain: s.Settings.ClusterDomain}
+	}
+	return helm.New(ctx, options)
+}
+
+func (s *Server) applyBundle(ctx context.Context, client kubernetes.Interface) error {
+	charts := sync.OnceValue(func() *helm.Controller { return s.charts(ctx, client) })
+	released := func(ctx context.Context, o *unstructured.Unstructured) (bool, error) {
+		return charts().Released(ctx, o)
+	}
+	return (&bundled.Controller{Client: client, Applier: s.applier, Chart: released, Log: s.Log}).Run(ctx)
+}
+
 func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface) error {
 	if s.Cluster.Disabled(enabled.Traefik) || s.Cluster.Disabled(enabled.Helm) {
 		if err := ingress.Remove(ctx, s.applier); err != nil {
@@ -222,14 +244,7 @@ func (s *Server) installCharts(ctx context.Context, client kubernetes.Interface)
 	if !cache.WaitForCacheSync(ctx.Done(), s.nodes.HasSynced) { // without Nodes, Traefik would scale down
 		return nil
 	}
-	options := helm.Options{
-		Client: client, Dynamic: s.dynamic, Applier: s.applier, Static: filepath.Join(s.Dir, "static"), Log: s.Log,
-		Translators: map[string]helm.Translator{ingress.Chart: ingress.Translator(s.nodes)}, Registries: s.Registries,
-	}
-	if !s.Cluster.Disabled(enabled.DNS) {
-		options.Resolver = helm.Resolver{Address: s.Settings.DNSIPs()[0], Domain: s.Settings.ClusterDomain}
-	}
-	charts := helm.New(ctx, options)
+	charts := s.charts(ctx, client)
 	if s.Cluster.Disabled(enabled.Helm) {
 		if err := charts.Withdraw(ctx); err != nil {
 			return err

@@ -29,7 +29,7 @@ const (
 	requestLimit = 30 * time.Second
 )
 
-// define applies the definitions, and returns once the API server serves Sites and Rollouts.
+// define applies the definitions, and returns once the API server serves their kinds.
 func (h *Hub) define(ctx context.Context) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestLimit)
 	defer cancel()
@@ -44,7 +44,7 @@ func (h *Hub) define(ctx context.Context) (err error) {
 		}
 	}
 	_ = retry.Poll(ctx, 100*time.Millisecond, func(ctx context.Context) bool { // err says more
-		for _, resource := range []schema.GroupVersionResource{Resource, rolloutResource} {
+		for _, resource := range []schema.GroupVersionResource{Resource, rolloutResource, bundleResource} {
 			if _, err = h.objects.Resource(resource).List(ctx, metav1.ListOptions{Limit: 1}); err != nil {
 				return false
 			}

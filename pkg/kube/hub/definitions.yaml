@@ -67,6 +67,7 @@ spec:
     subresources: {status: {}}
     additionalPrinterColumns:
     - {name: Version, type: string, jsonPath: .spec.version}
+    - {name: Bundle, type: string, jsonPath: .spec.bundle}
     - {name: Phase, type: string, jsonPath: .status.phase}
     - {name: Status, type: string, jsonPath: .status.summary}
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
@@ -74,8 +75,8 @@ spec:
       openAPIV3Schema:
         type: object
         description: >-
-          Brings sites to a release, wave by wave, and stops at failures. One in kube-system selects among the Sites of all namespaces,
-          and any other among those of its own.
+          Brings sites to a release or a bundle, wave by wave, and stops at failures. One in kube-system selects among the Sites of all
+          namespaces, and any other among those of its own.
         required: [spec]
         properties:
           apiVersion: {type: string}
@@ -86,7 +87,9 @@ spec:
               name: {type: string, maxLength: 63}
           spec:
             type: object
-            required: [version]
+            x-kubernetes-validations:
+            - rule: has(self.version) || has(self.bundle)
+              message: "needs version or bundle, or both"
             properties:
               selector:
                 description: "The labels of its Sites. Default: all."
@@ -110,6 +113,11 @@ spec:
                 x-kubernetes-validations:
                 - rule: self.matches('^(0|[1-9][0-9]*)[.](0|[1-9][0-9]*)[.](0|[1-9][0-9]*)(-[0-9A-Za-z-]+([.][0-9A-Za-z-]+)*)?$')
                   message: "must be a version such as 1.4.2, without a v before it"
+              bundle:
+                description: The name of a Bundle in this namespace. With a version, a site gets it after that.
+                type: string
+                maxLength: 63
+                pattern: '^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$'
               downgrade:
                 description: Also take back the sites that run a newer release. Without it they refuse.
                 type: boolean
@@ -189,6 +197,43 @@ spec:
               phase: {type: string, description: "Waiting, Running, Soaking, Paused, Stopped or Done."}
               summary: {type: string, description: "How far it is, and what it waits for."}
 ---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: bundles.fleet.cairn-os.io
+spec:
+  group: fleet.cairn-os.io
+  scope: Namespaced
+  names: {kind: Bundle, listKind: BundleList, plural: bundles, singular: bundle}
+  versions:
+  - name: v1
+    served: true
+    storage: true
+    schema:
+      openAPIV3Schema:
+        type: object
+        description: Signed manifests and machine configuration, as cairnctl fleet push makes them. A Rollout brings them to sites.
+        required: [data]
+        properties:
+          apiVersion: {type: string}
+          kind: {type: string}
+          metadata:
+            type: object
+            properties:
+              name: {type: string, maxLength: 63}
+          data:
+            type: object
+            description: A head with the digests of the parts, its SSH signature, and the parts.
+            x-kubernetes-validations:
+            - rule: self == oldSelf
+              message: "cannot be changed; push another bundle"
+            properties:
+              head: {type: string, format: byte, maxLength: 32768}
+              signature: {type: string, format: byte, maxLength: 16384}
+              manifests: {type: string, format: byte, maxLength: 1400000}
+              servers: {type: string, format: byte, maxLength: 1400000}
+              agents: {type: string, format: byte, maxLength: 1400000}
+---
 # A RoleBinding gives this role or the next for one namespace. No role may write a status: that records who had a key first.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -210,6 +255,7 @@ metadata: {name: "cairn:fleet-rollout"}
 rules:
 - {apiGroups: [fleet.cairn-os.io], resources: [sites], verbs: [get, list, watch]}
 - {apiGroups: [fleet.cairn-os.io], resources: [rollouts], verbs: [get, list, watch, create, update, patch, delete]}
+- {apiGroups: [fleet.cairn-os.io], resources: [bundles], verbs: [get, list, watch, create, delete, deletecollection]}
 ---
 # A site that waits is in no namespace, so this role needs a ClusterRoleBinding. Its holder approves into the namespaces that it may edit.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -224,6 +270,7 @@ kind: ClusterRole
 metadata: {name: "cairn:fleet-admin"}
 rules:
 - {apiGroups: [fleet.cairn-os.io], resources: [sites, rollouts], verbs: [get, list, watch, create, update, patch, delete]}
+- {apiGroups: [fleet.cairn-os.io], resources: [bundles], verbs: [get, list, watch, create, delete, deletecollection]}
 - {apiGroups: [hub.cairn-os.io], resources: [applicants], verbs: [list]}
 - {apiGroups: [hub.cairn-os.io], resources: [approvals], verbs: [create]}
 - {apiGroups: [hub.cairn-os.io], resources: [tokens], verbs: [list, create, delete]}

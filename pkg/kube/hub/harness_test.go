@@ -31,6 +31,7 @@ import (
 	"github.com/cairn-os/cairn/hack/apiservertest"
 	"github.com/cairn-os/cairn/pkg/cluster/token"
 	"github.com/cairn-os/cairn/pkg/fleet"
+	"github.com/cairn-os/cairn/pkg/fleet/bundle"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
@@ -178,6 +179,7 @@ type server struct {
 	status   int    // of the hub's answer
 	refusal  string // its text
 	standing atomic.Pointer[fleet.Standing]
+	bundle   atomic.Pointer[bundle.Signed] // the last offer
 	lines    chan []byte
 
 	accepted bool
@@ -246,6 +248,12 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			s.standing.Store(&standing)
 		}
 		w.WriteHeader(http.StatusNoContent)
+	case fleet.BundlePath:
+		var signed bundle.Signed
+		if json.NewDecoder(r.Body).Decode(&signed) == nil {
+			s.bundle.Store(&signed)
+		}
+		w.WriteHeader(fleet.StatusSendParts)
 	case fleet.ReportsPath:
 		for http.NewResponseController(w).Flush() == nil {
 			select {

@@ -8,6 +8,7 @@
 //	agents               the links of agents that reach no server
 //	report, status       from hostile text to a Site's status; writer stores that
 //	rollouts             what package waves decides, on its way to the sites
+//	bundles              the way of a bundle to a site
 //	tokens, approve, api what people ask
 //	reach                who may reach a site, and at which level
 //	proxy                kubectl and ssh on their way to a site
@@ -52,14 +53,15 @@ type times struct {
 
 // Hub serves sites. Its methods may be called at any time, but only one Run or Serve works at a time.
 type Hub struct {
-	pin      fleet.Fingerprint
-	tls      *tls.Config
-	client   kubernetes.Interface
-	objects  dynamic.Interface
-	statuses dynamic.Interface // has a rate limit of its own, so that no approval waits behind statuses
-	log      *slog.Logger
-	board    *problem.Board
-	times    times
+	pin       fleet.Fingerprint
+	tls       *tls.Config
+	client    kubernetes.Interface
+	objects   dynamic.Interface
+	statuses  dynamic.Interface // has a rate limit of its own, so that no approval waits behind statuses
+	log       *slog.Logger
+	board     *problem.Board
+	times     times
+	transfers chan struct{} // has a value for each bundle under way
 
 	mu sync.Mutex // guards state, and all that it points to
 	state
@@ -79,6 +81,7 @@ type state struct {
 	applicants map[fleet.Fingerprint]*applicant
 	tokens     map[string]storedToken // by ID
 	rollouts   map[types.UID]*rollout
+	bundles    map[objectID]*storedBundle
 	ordering   bool // a site may have an order or a turn
 	queue      workqueue.TypedRateLimitingInterface[objectID]
 	unwritten  map[objectID]error // why the last write of a status failed
@@ -92,6 +95,7 @@ func New(o Options) (*Hub, error) {
 	}
 	h := &Hub{
 		pin: o.Key.Fingerprint(), log: o.Log, board: o.Problems, times: times{settle: 5 * time.Minute, grace: 90 * time.Second, tick: 5 * time.Second},
+		transfers: make(chan struct{}, maxTransfers),
 		tls: &tls.Config{
 			Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1"},
 			ClientAuth: tls.RequireAnyClientCert, SessionTicketsDisabled: true,
@@ -124,7 +128,9 @@ func (h *Hub) Run(ctx context.Context, l net.Listener) error {
 	defer running.Wait()
 	defer cancel()
 	defer h.queue.ShutDown()
-	if err := errors.Join(h.followTokens(ctx, &running), h.followSites(ctx, &running), h.followRollouts(ctx, &running)); err != nil {
+	if err := errors.Join(
+		h.followTokens(ctx, &running), h.followSites(ctx, &running), h.followRollouts(ctx, &running), h.followBundles(ctx, &running),
+	); err != nil {
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -152,7 +158,7 @@ func (h *Hub) reset(own net.Addr) {
 	defer h.mu.Unlock()
 	h.state = state{
 		began: time.Now(), room: fleet.MaxReport, sites: map[objectID]*site{}, byName: map[string]*site{}, byKey: map[fleet.Fingerprint]*site{},
-		byCA: map[fleet.Fingerprint][]*site{}, rollouts: map[types.UID]*rollout{}, ordering: true,
+		byCA: map[fleet.Fingerprint][]*site{}, rollouts: map[types.UID]*rollout{}, bundles: map[objectID]*storedBundle{}, ordering: true,
 		applicants: map[fleet.Fingerprint]*applicant{}, tokens: map[string]storedToken{}, unwritten: map[objectID]error{},
 		queue: workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[objectID](time.Second, time.Minute)),
 	}

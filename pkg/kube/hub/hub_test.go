@@ -45,7 +45,7 @@ func TestHub(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *apiservertest.Server){
 		"life": testLife, "named token": testNamedToken, "regions": testRegions, "refusals": testRefusals, "reports": testReports,
 		"restart": testRestart, "serve": testServe, "failed write": testFailedWrite, "real site": testRealSite,
-		"rollout": testRollout,
+		"rollout": testRollout, "bundle": testBundle,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, api) })
 	}

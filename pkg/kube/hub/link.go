@@ -124,8 +124,10 @@ func (h *Hub) serveLink(ctx context.Context, k *link) {
 	h.mu.Unlock()
 	read := sync.OnceFunc(func() { reading.Go(func() { k.end(h.readReports(ctx, k)) }) })
 	var told []byte
+	var bundles courier
+	defer bundles.stop()
 	for ctx.Err() == nil {
-		standing := h.standingOf(k)
+		standing, due := h.standingOf(k)
 		if text, _ := json.Marshal(standing); !bytes.Equal(text, told) { // it has only strings and numbers
 			if err := k.tell(ctx, text); err != nil {
 				k.end(fmt.Errorf("tell its standing: %w", err))
@@ -136,6 +138,7 @@ func (h *Hub) serveLink(ctx context.Context, k *link) {
 		if standing.Name != "" {
 			read()
 		}
+		bundles.bring(ctx, h, k, due)
 		select {
 		case <-k.changed:
 		case <-ctx.Done():
@@ -143,13 +146,18 @@ func (h *Hub) serveLink(ctx context.Context, k *link) {
 	}
 }
 
-func (h *Hub) standingOf(k *link) fleet.Standing {
+// standingOf also returns the bundle that the link is to carry. An agent gets neither that nor an order: its thief must not.
+func (h *Hub) standingOf(k *link) (standing fleet.Standing, due delivery) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if k.site == nil {
-		return fleet.Standing{Protocol: k.protocol}
+	standing.Protocol = k.protocol
+	if k.site != nil {
+		standing.Name, standing.Labels = k.site.stored.Name, k.site.stored.Labels
 	}
-	return fleet.Standing{Protocol: k.protocol, Name: k.site.stored.Name, Labels: k.site.stored.Labels, Order: k.site.order}
+	if k.site != nil && k.claim == nil {
+		standing.Order, due = k.site.order, k.site.delivery
+	}
+	return standing, due
 }
 
 func (k *link) tell(ctx context.Context, standing []byte) error {

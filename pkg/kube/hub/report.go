@@ -39,7 +39,7 @@ func clamp[T int | int64](n, most T) T { return min(max(n, 0), most) }
 
 // cleanReport returns r with each field bounded. It counts the machines and problems that it leaves out.
 func cleanReport(r fleet.Report) fleet.Report {
-	out := fleet.Report{SeesCluster: r.SeesCluster, Answers: fleet.Answers{Upgrade: cleanProgress(r.Answers.Upgrade)}}
+	out := fleet.Report{SeesCluster: r.SeesCluster, Answers: fleet.Answers{Upgrade: cleanProgress(r.Answers.Upgrade), Bundle: cleanProgress(r.Answers.Bundle)}}
 	for _, m := range r.Machines {
 		name := clean(m.Name, maxName)
 		if name == "" || len(out.Machines) == maxMachines || hasMachine(out.Machines, name) {

@@ -89,10 +89,14 @@ func (h *Hub) decide(now time.Time) map[types.UID]fleet.Rollout {
 	for _, s := range h.byKey {
 		sites, seen = append(sites, s), append(seen, &waves.Site{Metadata: s.metadata(), Status: &s.status})
 	}
-	waves.Decide(rollouts, seen, now)
+	waves.Decide(rollouts, seen, func(namespace, name string) bool { return h.bundles[objectID{namespace, name}] != nil }, now)
 	for i, s := range sites {
-		if s.order != seen[i].Order {
-			s.order = seen[i].Order
+		var d delivery
+		if t := seen[i].Order.Bundle; t.Target != "" && !t.Hold {
+			d = delivery{h.bundles[objectID{seen[i].BundleIn, t.Target}], t.Attempt}
+		}
+		if s.order != seen[i].Order || s.delivery != d {
+			s.order, s.delivery = seen[i].Order, d
 			s.links.wake()
 		}
 		if !slices.EqualFunc(s.status.Turns, seen[i].Turns, func(a, b fleet.Turn) bool { return reflect.DeepEqual(&a, &b) }) {

@@ -64,6 +64,7 @@ type site struct {
 	refused  bool             // another Site had its name or its key
 	status   fleet.SiteStatus // as it is to be stored; replaced, and never changed in place
 	order    fleet.Order
+	delivery delivery
 	links    links
 	reports  map[string]*heard // by node
 	agents   map[fleet.AgentID]*agent

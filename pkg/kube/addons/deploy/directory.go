@@ -78,13 +78,13 @@ func Ignored(dir string) problem.List { return list(dir).ignored }
 type listing struct {
 	dir     string
 	files   map[string]file // by path
-	taken   map[string]bool // the names of their Addons
+	taken   names
 	ignored problem.List
 	entries int
 }
 
 func list(dir string) *listing {
-	l := &listing{dir: dir, files: map[string]file{}, taken: map[string]bool{}}
+	l := &listing{dir: dir, files: map[string]file{}, taken: names{}}
 	if info, err := os.Stat(dir); err == nil {
 		l.walk(dir, []fs.FileInfo{info})
 	}
@@ -136,13 +136,7 @@ func (l *listing) add(path string, info fs.FileInfo) {
 	case info.Size() == 0: // An empty file is what a power cut leaves of a copy. It must not delete objects.
 		l.ignore(problem.ManifestIgnored, path, "it is empty")
 	default:
-		relative := strings.TrimPrefix(path, l.dir)
-		addon := addonName(relative)
-		if l.taken[addon] || len(addon) > maxName {
-			addon = fmt.Sprintf("%.*s-%.4x", maxName, addon, sha256.Sum256([]byte(relative)))
-		}
-		l.taken[addon] = true
-		l.files[path] = file{addon, info.Size(), info.ModTime().UnixNano()}
+		l.files[path] = file{l.taken.take(strings.TrimPrefix(path, l.dir)), info.Size(), info.ModTime().UnixNano()}
 	}
 }
 
@@ -152,6 +146,19 @@ func (l *listing) ignore(code problem.Code, path, why string) {
 	if others := slices.DeleteFunc(l.ignored.Codes(), func(c problem.Code) bool { return c != code }); len(others) < most {
 		l.ignored = append(l.ignored, code.New("file "+path, "not applied: %s", why))
 	}
+}
+
+// names are those of Addons.
+type names map[string]bool
+
+// take returns a free name for the Addon of a file.
+func (taken names) take(relative string) string {
+	addon := addonName(relative)
+	if taken[addon] || len(addon) > maxName {
+		addon = fmt.Sprintf("%.*s-%.4x", maxName, addon, sha256.Sum256([]byte(relative)))
+	}
+	taken[addon] = true
+	return addon
 }
 
 var notInNames = regexp.MustCompile(`[^a-z0-9]+`)

@@ -2,6 +2,7 @@ package helm
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/dynamic"
 
 	"github.com/cairn-os/cairn/pkg/cluster/nodeevent"
@@ -82,6 +84,24 @@ func (c *Controller) report(ctx context.Context, chart *helmv1.HelmChart, failed
 	return c.setConditions(ctx, chart, map[helmv1.HelmChartConditionType]string{
 		deployed: success, helmv1.HelmChartFailed: failure, waiting: "", warned: strings.Join(warnings, "\n"),
 	})
+}
+
+// Released reports whether the release of a HelmChart is as that says now. The error says why its last run has failed, and quotes no value.
+func (c *Controller) Released(ctx context.Context, o *unstructured.Unstructured) (bool, error) {
+	chart := &helmv1.HelmChart{}
+	if runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, chart) != nil {
+		return false, errors.New("spec.timeout is no duration")
+	}
+	if unmanaged(chart) {
+		return true, nil
+	}
+	if next, err := c.plan(ctx, chart); err != nil || next.do == nil && next.problem == nil && message(chart, deployed) != "" {
+		return err == nil, nil // the next look may fare better
+	}
+	if text := message(chart, helmv1.HelmChartFailed); text != "" {
+		return false, errors.New(summary(helmv1.HelmChartFailed, text))
+	}
+	return false, nil
 }
 
 // advice returns the remedy for an error or a warning of a chart.

@@ -69,13 +69,24 @@ func (r *run) assign(sites []*Site) ([]*member, error) {
 	return all, nil
 }
 
-// claim makes s follow this Rollout, unless it follows another one.
+// claim makes s follow this Rollout, unless another one decides its release or its bundle, and this one would too.
 func (r *run) claim(s *Site) bool {
-	if s.upgradedBy != "" {
-		r.taken, r.takenBy = r.taken+1, max(r.takenBy, s.upgradedBy)
-		return false
+	var slots []*string
+	if r.Spec.Version != "" {
+		slots = append(slots, &s.upgradedBy)
 	}
-	s.upgradedBy = r.id
+	if r.Spec.Bundle != "" {
+		slots = append(slots, &s.bundledBy)
+	}
+	for _, by := range slots {
+		if *by != "" {
+			r.taken, r.takenBy = r.taken+1, max(r.takenBy, *by)
+			return false
+		}
+	}
+	for _, by := range slots {
+		*by = r.id
+	}
 	return true
 }
 

@@ -21,13 +21,27 @@ const (
 	maxExcused = 16
 )
 
-func (r *run) task() fleet.Task {
-	return fleet.Task{Target: r.Spec.Version, Attempt: r.Spec.Attempt, Downgrade: r.Spec.Downgrade}
+func (r *run) upgradeTask(hold bool) fleet.Task {
+	return fleet.Task{Target: r.Spec.Version, Attempt: r.Spec.Attempt, Hold: hold, Downgrade: r.Spec.Downgrade}
+}
+
+func (r *run) bundleTask(hold bool) fleet.Task {
+	return fleet.Task{Target: r.Spec.Bundle, Attempt: r.Spec.Attempt, Hold: hold}
+}
+
+// upgraded reports whether a site runs the Rollout's release, if that has one. Its bundle comes after that, because it may have new keys.
+func (r *run) upgraded(m *member) bool {
+	p := m.Status.Answers.Upgrade
+	return r.Spec.Version == "" || p.Answers(r.upgradeTask(false)) && p.Phase == fleet.PhaseDone
 }
 
 // progress returns the site's answer to this Rollout, which may be zero.
 func (r *run) progress(m *member) fleet.Progress {
-	if p := m.Status.Answers.Upgrade; p.Answers(r.task()) {
+	p, task := m.Status.Answers.Upgrade, r.upgradeTask(false)
+	if r.Spec.Bundle != "" && r.upgraded(m) {
+		p, task = m.Status.Answers.Bundle, r.bundleTask(false)
+	}
+	if p.Answers(task) {
 		return p
 	}
 	return fleet.Progress{}
@@ -43,10 +57,14 @@ func (r *run) order(m *member, open bool) {
 	case !open && !begun && r.progress(m).Phase == "":
 		m.turn = fleet.Turn{}
 	}
-	task := r.task()
 	// A site that was offline at its turn gets the order only after its first report, which tells the errors that it had before.
-	task.Hold = !m.hasTurn() || !open && !begun
-	m.Order.Upgrade = task
+	hold := !m.hasTurn() || !open && !begun
+	if r.Spec.Version != "" {
+		m.Order.Upgrade = r.upgradeTask(hold)
+	}
+	if r.Spec.Bundle != "" {
+		m.Order.Bundle, m.BundleIn = r.bundleTask(hold || !r.upgraded(m)), r.Metadata.Namespace
+	}
 	if m.hasTurn() {
 		m.Turns = append(m.Turns, m.turn)
 	}
@@ -123,7 +141,7 @@ func (r *run) verdict(m *member, p fleet.Progress) (fleet.TurnState, string) {
 	case !m.online():
 		return r.absence(m)
 	case t.Phase == fleet.PhaseDone && t.Troubled.IsZero():
-		return fleet.TurnDone, ""
+		return fleet.TurnDone, said
 	case t.Phase == "" && waited >= answering:
 		return fleet.TurnLate, "it does not answer its order"
 	}
@@ -138,19 +156,20 @@ func (r *run) verdict(m *member, p fleet.Progress) (fleet.TurnState, string) {
 
 // absence judges a site that is offline. One that left soon after it was done is no proof that the target works.
 func (r *run) absence(m *member) (fleet.TurnState, string) {
+	const away = "it has begun, and is not back yet"
 	switch t, left := &m.turn, m.Status.Since; {
 	case t.Phase == fleet.PhaseDone && !r.watched(t, left):
-		return fleet.TurnDone, ""
+		return fleet.TurnDone, t.Message
 	case t.Phase == fleet.PhaseDone:
 		return fleet.TurnOffline, "it was done"
 	case t.Phase != fleet.PhaseApplying:
 		return fleet.TurnOffline, ""
 	case r.now.Sub(left) >= silence:
-		return fleet.TurnFailed, "it has been silent since its restart"
+		return fleet.TurnFailed, "it has been silent since it began"
 	case r.now.Sub(cmp.Or(t.Retried, t.Since)) >= r.timeout:
-		return fleet.TurnLate, "it restarts"
+		return fleet.TurnLate, away
 	}
-	return fleet.TurnRunning, "it restarts"
+	return fleet.TurnRunning, away
 }
 
 func errorCodes(s *fleet.SiteStatus) (codes []problem.Code) {

@@ -26,8 +26,10 @@ type Site struct {
 	// Decide writes these. The caller keeps Turns in the site's status.
 	Order fleet.Order
 	Turns []fleet.Turn
+	// BundleIn is the namespace of the Order's bundle.
+	BundleIn string
 
-	upgradedBy string // the ID of a Rollout
+	upgradedBy, bundledBy string // the IDs of Rollouts
 }
 
 func (s *Site) online() bool {
@@ -35,10 +37,12 @@ func (s *Site) online() bool {
 }
 
 // Decide gives each Rollout a new status, and each site its Order and Turns. It changes no map or slice in place.
-func Decide(rollouts []*fleet.Rollout, sites []*Site, now time.Time) {
+func Decide(rollouts []*fleet.Rollout, sites []*Site, hasBundle func(namespace, name string) bool, now time.Time) {
 	now = now.UTC().Truncate(time.Second)
 	for _, r := range slices.SortedFunc(slices.Values(rollouts), precedence) {
-		newRun(r, now).decide(sites)
+		run := newRun(r, now)
+		run.lacksBundle = r.Spec.Bundle != "" && !hasBundle(r.Metadata.Namespace, r.Spec.Bundle)
+		run.decide(sites)
 	}
 }
 
@@ -59,6 +63,7 @@ type run struct {
 	id, target    string
 	now           time.Time
 	soak, timeout time.Duration
+	lacksBundle   bool
 
 	waves   [][]*member
 	taken   int    // sites that it selects, and that follow another Rollout
@@ -80,7 +85,7 @@ func (r *run) decide(sites []*Site) {
 	if err == nil {
 		phase, why = r.advance()
 	}
-	halted := phase == fleet.RolloutStopped || phase == fleet.RolloutPaused
+	halted := phase == fleet.RolloutStopped || phase == fleet.RolloutPaused || r.lacksBundle
 	for _, m := range members {
 		r.order(m, !halted && m.wave <= r.Status.Passed)
 	}
@@ -101,8 +106,11 @@ func (r *run) advance() (fleet.RolloutPhase, string) {
 	if r.Spec.Pause {
 		return fleet.RolloutPaused, "paused"
 	}
-	if !slices.ContainsFunc(r.waves, func(wave []*member) bool { return counted(r.tally(wave, true)) > 0 }) {
-		return fleet.RolloutWaiting, "it selects no site that takes it"
+	if r.lacksBundle {
+		return fleet.RolloutWaiting, "its namespace has no Bundle of that name"
+	}
+	if !anyIn(r.waves) {
+		return fleet.RolloutWaiting, "it selects no site"
 	}
 	for s := &r.Status; s.Passed < len(r.waves); s.Passed, s.Ended = s.Passed+1, (time.Time{}) {
 		if phase, why := r.holdUp(s.Passed); phase != "" {
@@ -114,12 +122,20 @@ func (r *run) advance() (fleet.RolloutPhase, string) {
 
 // stopped returns why failures have stopped the Rollout, or "".
 func (r *run) stopped() string {
-	failed := 0
+	failed, willing := 0, 0
 	for i, wave := range r.waves {
 		t := r.tally(wave, false)
-		if failed += t[fleet.TurnFailed]; i == r.Status.Passed && 2*t[fleet.TurnFailed] > counted(t) {
+		failed, willing = failed+t[fleet.TurnFailed], willing+counted(t)
+		switch {
+		case i != r.Status.Passed || len(wave) == 0:
+		case 2*t[fleet.TurnFailed] > counted(t):
 			return fmt.Sprintf("stopped: most of wave %d has failed", i+1)
+		case counted(t) == 0 && r.Spec.Waves[i].Selector != nil:
+			return fmt.Sprintf("stopped: all sites of wave %d refuse it", i+1)
 		}
+	}
+	if willing == 0 && anyIn(r.waves) {
+		return "stopped: all sites refuse it"
 	}
 	if failed > r.Spec.MaxFailed {
 		return fmt.Sprintf("stopped: maxFailed is %d", r.Spec.MaxFailed)
@@ -132,14 +148,14 @@ func (r *run) holdUp(i int) (fleet.RolloutPhase, string) {
 	t := r.tally(r.waves[i], true)
 	switch {
 	case counted(t) == 0 && r.Spec.Waves[i].Selector != nil: // a misspelt label must not skip the pilot
-		return fleet.RolloutWaiting, "selects no site that takes it"
+		return fleet.RolloutWaiting, "selects no site"
 	case counted(t) == 0:
 		return "", ""
 	case t[fleet.TurnRunning]+t[fleet.TurnWaiting] > 0:
 		return fleet.RolloutRunning, "is running"
 	case 2*t[fleet.TurnDone] < counted(t):
 		return fleet.RolloutWaiting, "waits until half of its sites are done"
-	case !slices.ContainsFunc(r.waves[i+1:], func(later []*member) bool { return len(later) > 0 }):
+	case !anyIn(r.waves[i+1:]):
 		return "", ""
 	}
 	if r.Status.Ended.IsZero() { // a plan that begins anew does not soak again what has soaked
@@ -162,6 +178,10 @@ func (r *run) tally(wave []*member, open bool) fleet.Tally {
 		t[m.state(open)]++
 	}
 	return t
+}
+
+func anyIn(waves [][]*member) bool {
+	return slices.ContainsFunc(waves, func(wave []*member) bool { return len(wave) > 0 })
 }
 
 func counted(t fleet.Tally) int { return t.Sites() - t[fleet.TurnRefused] }

@@ -51,7 +51,7 @@ func (p *paper) after(d time.Duration) {
 		for i, s := range p.sites {
 			p.sites[i] = &Site{Metadata: s.Metadata, Status: s.Status}
 		}
-		Decide(p.rollouts, p.sites, p.now)
+		Decide(p.rollouts, p.sites, func(_, name string) bool { return name != "missing" }, p.now)
 		for _, s := range p.sites {
 			s.Status.Turns = s.Turns
 		}
@@ -275,11 +275,44 @@ func TestOneRolloutForEachSite(t *testing.T) {
 	p.after(minute)
 	later := p.add("north", "again", fleet.Wave{Share: "100%"})
 	p.is(0, fleet.RolloutRunning, "0/2 done", "0")
-	if want := "0/0 done; it selects no site that takes it; 2 more follow another Rollout, such as north/release"; later.Status.Summary != want {
+	if want := "0/0 done; it selects no site; 2 more follow another Rollout, such as north/release"; later.Status.Summary != want {
 		t.Errorf("the later Rollout says %q; want %q", later.Status.Summary, want)
 	}
 	p.add(fleet.Everywhere, "all", fleet.Wave{Share: "100%"})
 	p.is(0, fleet.RolloutWaiting, "0/0 done", "0 1 2")
+}
+
+func TestAllRefuse(t *testing.T) {
+	p, _ := newPaper(t, 1, 2)
+	p.after(0)
+	p.say(fleet.PhaseRefused, 0)
+	p.is(0, fleet.RolloutStopped, "0/2 done, 1 refused; stopped: all sites of wave 1 refuse it", "0")
+}
+
+func TestBundles(t *testing.T) {
+	p, r := newPaper(t, 1, 1)
+	ordered := func(want fleet.Task) {
+		t.Helper()
+		if s := p.sites[0]; s.Order.Bundle != want || s.BundleIn != "north" {
+			t.Fatalf("the site is to have %+v of %q; want %+v", s.Order.Bundle, s.BundleIn, want)
+		}
+	}
+	r.Spec.Bundle = "missing"
+	p.is(0, fleet.RolloutWaiting, "0/1 done; its namespace has no Bundle", "")
+	r.Spec.Bundle = "till"
+	p.is(0, fleet.RolloutRunning, "0/1 done", "0")
+	ordered(fleet.Task{Target: "till", Hold: true})
+	p.say(fleet.PhaseDone, 0)
+	p.is(0, fleet.RolloutRunning, "0/1 done", "0")
+	ordered(fleet.Task{Target: "till"})
+	p.sites[0].Status.Answers.Bundle = p.sites[0].Order.Bundle.Answer(fleet.PhaseDone, "")
+	p.is(0, fleet.RolloutDone, "1/1 done", "0")
+
+	r.Spec.Bundle = ""
+	beside := p.add("north", "bundle", fleet.Wave{Share: "100%"})
+	beside.Spec.Version, beside.Spec.Bundle = "", "scale"
+	p.is(0, fleet.RolloutDone, "1/1 done", "0")
+	ordered(fleet.Task{Target: "scale"})
 }
 
 func BenchmarkDecide(b *testing.B) {
