@@ -20,7 +20,7 @@ usage() {
 	  bench NAME      measure beside the peer: store, cluster, upgrade, fleet
 	Try:
 	  ./build.sh run --check     build, boot in QEMU, run a pod, fetch its page
-	  ./build.sh run --native    the same root tree in namespaces, at full speed
+	  ./build.sh run --native    the same root tree in namespaces, at full speed; with --fleet, a hub and three shops
 	Outputs that take long are kept in ${CAIRN_CACHE:-~/.cache/cairn}.
 	END
 }

@@ -238,7 +238,7 @@ func benchFleetCommand() *cobra.Command {
 		Use:   "fleet",
 		Short: "Measure a hub with 1,000 and with 10,000 simulated sites (needs root)",
 		Long: "Measure a real hub in namespaces, with simulated sites that speak the real protocol: its memory, its idle processor time,\n" +
-			"cairnctl fleet status, and the time until all sites are back after its restart. Also a site's traffic and memory.",
+			"cairnctl fleet status, the page, a rollout, and the time until all sites are back after its restart. Also a site's traffic and memory.",
 		Example: "  ./build.sh bench fleet\n  ./build.sh bench fleet --sites 1000 --idle-minutes 10",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return benchFleet(cmd, o, out) },

@@ -31,6 +31,7 @@ const armv7Pace = 3
 type runOptions struct {
 	check    bool
 	native   bool
+	fleet    bool
 	keep     bool
 	image    image.Options
 	firmware string
@@ -54,8 +55,9 @@ func runCommand() *cobra.Command {
 			"A machine of --native has no ssh: the run prints the command that enters it.\n" +
 			"A machine of armv7 takes about ten minutes to start, and its clock is slowed.\n" +
 			"Ctrl-A X leaves the console and cuts the power.",
-		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n  ./build.sh run --native --check\n  ./build.sh run arm64",
-		Args:    cobra.MaximumNArgs(1),
+		Example: "  ./build.sh run --check\n  ./build.sh run --firmware uefi --memory 512\n" +
+			"  ./build.sh run --native --check\n  ./build.sh run --native --fleet\n  ./build.sh run arm64",
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if o.image.Target, err = target.Named(strings.Join(args, "")); err != nil {
 				return err
@@ -66,6 +68,7 @@ func runCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.BoolVar(&o.check, "check", false, "deploy a pod, fetch its page through a Service, print the timeline, power off; exit code 0 if all of it worked")
 	f.BoolVar(&o.native, "native", false, "run the root tree in namespaces of this machine instead of QEMU (needs root)")
+	f.BoolVar(&o.fleet, "fleet", false, "with --native: start a hub and three shops, and print the address of the hub's page")
 	f.BoolVar(&o.keep, "keep", false, "boot the machine of the last run again instead of a new one")
 	f.StringVar(&o.firmware, "firmware", "", "what QEMU starts with: for amd64 bios (default) or uefi, for ARM u-boot (default), for arm64 also uefi")
 	o.image.AddKernelFlags(f)
@@ -89,6 +92,9 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	if o.native && choosesKernel {
 		return errors.New("--native runs on this machine's kernel; leave out --kernel and --with")
 	}
+	if o.fleet && (!o.native || o.keep || o.config != "") {
+		return errors.New("--fleet needs --native, and goes with neither --keep nor --config")
+	}
 	b, err := image.New(ctx, o.image)
 	if err != nil {
 		return err
@@ -100,6 +106,9 @@ func run(ctx context.Context, o runOptions, out io.Writer) (err error) {
 	built, err := build(ctx)
 	if err != nil {
 		return err
+	}
+	if o.fleet {
+		return runFleet(ctx, o, built, out)
 	}
 	if !o.native {
 		if err := vm.Install(ctx); err != nil {

@@ -18,7 +18,7 @@ var stays, leaves = bundletest.Line("nora"), bundletest.Line("leaver")
 // signer gives the hub a key to push with, and returns a function that makes a machine's config trust it and admit two people.
 func signer(t *testing.T, hub *Native) func(fleetSpec) fleetSpec {
 	path := filepath.Join(t.TempDir(), "key")
-	public, err := newKey(path)
+	public, err := NewKey(path)
 	must(t, err)
 	private, err := os.ReadFile(path)
 	must(t, err)

@@ -23,7 +23,7 @@ type person struct {
 
 func newPerson(t *testing.T, name string) person {
 	path := filepath.Join(t.TempDir(), name)
-	key, err := newKey(path)
+	key, err := NewKey(path)
 	must(t, err)
 	signer, err := readKey(path)
 	must(t, err)

@@ -28,7 +28,7 @@ func TestNativeFormsOfFiles(t *testing.T) {
 	const address, earlierFile = "10.88.0.248", sources.Dir + "/earlier.yaml"
 	dir, keys := t.TempDir(), map[string]string{}
 	for _, name := range []string{"wrapped", "options", "from"} {
-		key, err := newKey(filepath.Join(dir, name))
+		key, err := NewKey(filepath.Join(dir, name))
 		must(t, err)
 		keys[name] = key
 	}

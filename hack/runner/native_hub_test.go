@@ -20,7 +20,7 @@ import (
 // startHub starts a hub on port 443, and waits until it answers.
 func startHub(f *fleet, name, address string) *Native {
 	f.t.Helper()
-	hub := f.mustStart(fleetSpec{name: name, address: address, config: "cairn: {hub: {port: 443}}"})
+	hub := f.mustStart(fleetSpec{name: name, address: address, config: HubConfig})
 	shows(f.t, hub, "cairnctl fleet status", `^No sites`)
 	return hub
 }

@@ -23,9 +23,9 @@ func TestNativeHubProxy(t *testing.T) {
 	o := office{newFleet(t), t.TempDir()}
 	build := exec.CommandContext(t.Context(), "go", "build", "-o", o.home, "-tags", strings.Replace(binaries.Tags, "cairnimage ", "", 1), "../../pkg/cmd/cairnctl")
 	must(t, build.Start())
-	key, err := newKey(filepath.Join(o.home, "owner"))
+	key, err := NewKey(filepath.Join(o.home, "owner"))
 	must(t, err)
-	_, err = newKey(filepath.Join(o.home, "stranger"))
+	_, err = NewKey(filepath.Join(o.home, "stranger"))
 	must(t, err)
 	keys := "\nssh_authorized_keys: [" + key + "]\n"
 

@@ -73,7 +73,7 @@ func newBlankMachine(t *testing.T, wire *vm.Wire, pace vm.Pace, firmware vm.Firm
 	if withDisk {
 		o.Drive = append(o.Drive, drive(emptyDisk(t), "virtio-blk-pci,bootindex=1")...)
 	}
-	_, err := newKey(keyFile(o))
+	_, err := NewKey(keyFile(o))
 	must(t, err)
 	m, err := OpenVM(builtImage(t), o)
 	must(t, err)

@@ -79,7 +79,7 @@ func NewVM(built *image.Output, o VMOptions) (*VM, error) {
 	if err := os.MkdirAll(o.Dir, 0o755); err != nil {
 		return nil, err
 	}
-	authorized, err := newKey(keyFile(o))
+	authorized, err := NewKey(keyFile(o))
 	if err != nil {
 		return nil, err
 	}

@@ -24,9 +24,9 @@ type Shell struct {
 	hostKey []byte // of the first connection; every later one must show the same
 }
 
-// newKey makes an ed25519 key, writes it to path in OpenSSH's format, for the
+// NewKey makes an ed25519 key, writes it to path in OpenSSH's format, for the
 // ssh command as well, and returns its authorized_keys line.
-func newKey(path string) (authorized string, err error) {
+func NewKey(path string) (authorized string, err error) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		return "", err

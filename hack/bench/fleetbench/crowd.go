@@ -26,13 +26,23 @@ func newCrowd(size int, token string) (*crowd, error) {
 	for i := range size {
 		seed := sha256.Sum256(fmt.Append(nil, i))
 		key, report := fleet.KeyOf(seed[:]), reportOf(i)
-		s, err := site.New(site.Options{Key: key, URL: hubURL, Token: token, Node: "server", Report: func(context.Context) fleet.Report { return report }})
+		s, err := site.New(site.Options{
+			Key: key, URL: hubURL, Token: token, Node: "server", Report: func(context.Context) fleet.Report { return report },
+			Upgrade: doneAtOnce,
+		})
 		if err != nil {
 			return nil, err
 		}
 		c.keys, c.sites = append(c.keys, key), append(c.sites, s)
 	}
 	return c, nil
+}
+
+func doneAtOnce(_ context.Context, s fleet.Standing) (fleet.Progress, error) {
+	if t := s.Order.Upgrade; t.Target != "" && !t.Hold {
+		return t.Answer(fleet.PhaseDone, ""), nil
+	}
+	return fleet.Progress{}, nil
 }
 
 // reportOf returns that of a server and two tills. Every twentieth shop has a problem.

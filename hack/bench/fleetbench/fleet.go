@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net/netip"
 	"os"
@@ -16,7 +17,9 @@ import (
 	"github.com/cairn-os/cairn/hack/runner"
 	"github.com/cairn-os/cairn/pkg/build/image"
 	"github.com/cairn-os/cairn/pkg/build/progress"
+	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/fleet"
+	"github.com/cairn-os/cairn/pkg/fleet/client"
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
@@ -54,7 +57,7 @@ func Run(ctx context.Context, o Options) (*bench.Report, error) {
 	}
 	report := finish()
 	report.Figures, report.Notes = figures, []string{
-		fmt.Sprintf("idle: %d min after all have reported; bytes are of the hub's IP packets, both ways, scaled to one site and a day", o.IdleMinutes),
+		fmt.Sprintf("idle: %d min after all have reported and a rollout is done; bytes are of the hub's IP packets, both ways, scaled to one site and a day", o.IdleMinutes),
 		"the hub's memory and processor time are of all its processes; resident memory counts a shared page once for each",
 		"the simulated sites run on the same processors as the hub",
 		"cairnd: the anonymous memory on a real site's server, less that on a server without cairn.fleet",
@@ -112,6 +115,9 @@ func (r *run) measure(ctx context.Context) (err error) {
 	}
 	defer all.start(ctx)()
 	if err := r.await(ctx, "all have reported", func(ctx context.Context) error { return r.hub.hasReports(ctx, r.size+1) }); err != nil {
+		return err
+	}
+	if err := r.rollout(ctx); err != nil {
 		return err
 	}
 	if err := r.idle(ctx); err != nil {
@@ -186,20 +192,57 @@ func (r *run) idle(ctx context.Context) error {
 	return errors.Join(errHub, errSite, errPlain)
 }
 
-// status times the command on the hub, with the start of its process.
+// status times the command on the hub, with the start of its process, and the page from this machine.
 func (r *run) status(ctx context.Context) error {
+	if err := r.median("cairnctl fleet status", func() error {
+		// The exit code 1 says that a site has a problem, as the real one may.
+		_, err := r.hub.Run(ctx, fmt.Sprintf("cairnctl fleet status | grep '^%d sites'", r.size+1))
+		return err
+	}); err != nil {
+		return err
+	}
+	return r.median("the page", func() error {
+		body, err := r.hub.api.API.Open(ctx, kubeclient.Request{Path: fleet.PagePath})
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, body)
+		return errors.Join(err, body.Close())
+	})
+}
+
+func (r *run) median(name string, do func() error) error {
 	var times []float64
 	for range 5 {
 		begin := time.Now()
-		// The exit code 1 says that a site has a problem, as the real one may.
-		if _, err := r.hub.Run(ctx, fmt.Sprintf("cairnctl fleet status | grep '^%d sites'", r.size+1)); err != nil {
+		if err := do(); err != nil {
 			return err
 		}
 		times = append(times, time.Since(begin).Seconds())
 	}
 	slices.Sort(times)
-	r.add("cairnctl fleet status, median of 5", "s", times[len(times)/2], bench.AtMost(1))
+	r.add(name+", median of 5", "s", times[len(times)/2], bench.AtMost(1))
 	return nil
+}
+
+// rollout times a release that every site has as soon as it gets its order. That is the hub's part of a wave.
+func (r *run) rollout(ctx context.Context) error {
+	begin := time.Now()
+	fields := client.Fields{"version": "99.0.0", "soak": "0s", "selector": fleet.Selector{MatchExpressions: []fleet.Requirement{{Key: "region", Operator: "Exists"}}}}
+	if _, err := r.hub.api.StartRollout(ctx, fleet.Metadata{Namespace: fleet.Everywhere, Name: "release"}, fields); err != nil {
+		return err
+	}
+	if err := r.await(ctx, "the rollout is done", func(ctx context.Context) error {
+		got, err := r.hub.api.Rollout(ctx, "", "release")
+		if err == nil && got.Status.Total().Done() < r.size {
+			err = errors.New(got.Status.Summary)
+		}
+		return err
+	}); err != nil {
+		return err
+	}
+	r.add("a rollout in three waves, to sites that need no time", "s", time.Since(begin).Seconds(), bench.Budget{})
+	return r.await(ctx, "all turns are stored", func(ctx context.Context) error { return r.hub.hasTurns(ctx, r.size) })
 }
 
 // restart switches the hub off and on. The time ends when it has told each site its name again.

@@ -2,21 +2,21 @@ package fleetbench
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"net/url"
-	"path/filepath"
+	"time"
 
 	"golang.org/x/sync/errgroup"
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/cairn-os/cairn/hack/runner"
 	"github.com/cairn-os/cairn/pkg/cluster/kubeclient"
 	"github.com/cairn-os/cairn/pkg/fleet"
 	"github.com/cairn-os/cairn/pkg/fleet/client"
 	"github.com/cairn-os/cairn/pkg/fleet/overview"
+	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
 // hub is a hub that is on, and its administrator's client.
@@ -27,33 +27,15 @@ type hub struct {
 
 // startHub powers the hub on, and waits until it answers.
 func (r *run) startHub(ctx context.Context) error {
-	m, err := r.start(ctx, runner.NativeOptions{Name: "bench-hub", Address: netip.MustParsePrefix(hubAddress + "/24"), Config: []byte("cairn: {hub: {port: 443}}")})
+	m, err := r.start(ctx, runner.NativeOptions{Name: "bench-hub", Address: netip.MustParsePrefix(hubAddress + "/24"), Config: []byte(runner.HubConfig)})
 	if err != nil {
 		return err
 	}
+	r.step.Update("wait until the hub answers")
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	r.hub = &hub{Native: m}
-	if err := r.await(ctx, "the hub has a kubeconfig", r.login); err != nil {
-		return err
-	}
-	return r.await(ctx, "the hub answers", func(ctx context.Context) error {
-		_, err := r.hub.api.Applicants(ctx)
-		return err
-	})
-}
-
-func (r *run) login(ctx context.Context) error {
-	if _, err := runner.Access(ctx, r.hub, r.Built, r.Dir); err != nil {
-		return err
-	}
-	config, err := clientcmd.BuildConfigFromFlags("", filepath.Join(r.Dir, "kubeconfig"))
-	if err != nil {
-		return err
-	}
-	config.Proxy = http.ProxyURL(nil)
-	if r.hub.api.API.Server, err = url.Parse(config.Host); err != nil {
-		return err
-	}
-	r.hub.api.API.HTTP, err = rest.HTTPClientFor(config)
+	r.hub.api, err = runner.AccessHub(ctx, m, r.Built, r.Dir)
 	return err
 }
 
@@ -76,29 +58,52 @@ func (h *hub) register(ctx context.Context, keys []fleet.Key) error {
 // hasReports returns an error unless the hub has stored the reports of that many sites.
 func (h *hub) hasReports(ctx context.Context, want int) error {
 	// The summaries come from the hub's memory, and are ahead of its writes.
-	var list struct{ Items []fleet.Site }
 	summaries, err := h.api.Summaries(ctx, "")
 	if err == nil {
-		err = online(summaries, want)
-	}
-	if err == nil {
-		err = h.api.API.Do(ctx, kubeclient.Request{Path: "/apis/" + fleet.Group + "/v1/" + fleet.Resource}, &list)
+		err = count(summaries, want, overview.Online)
 	}
 	if err != nil {
 		return err
 	}
-	return online(list.Items, want)
+	return h.stores(ctx, want, overview.Online)
 }
 
-func online(sites []fleet.Site, want int) error {
+// hasTurns returns an error unless the hub has stored that so many sites are done with a rollout.
+func (h *hub) hasTurns(ctx context.Context, want int) error {
+	return h.stores(ctx, want, func(s fleet.Site) bool { return len(s.Status.Turns) > 0 && s.Status.Turns[0].State == fleet.TurnDone })
+}
+
+// stores reads the Sites in pages, and then pauses after a failure: each such list costs the hub a second or more.
+func (h *hub) stores(ctx context.Context, want int, is func(fleet.Site) bool) error {
+	var all []fleet.Site
+	for query := (url.Values{"limit": {"500"}}); ; {
+		var list struct {
+			Metadata struct{ Continue string }
+			Items    []fleet.Site
+		}
+		if err := h.api.API.Do(ctx, kubeclient.Request{Path: "/apis/" + fleet.Group + "/v1/" + fleet.Resource, Query: query}, &list); err != nil {
+			return err
+		}
+		if all = append(all, list.Items...); list.Metadata.Continue == "" {
+			break
+		}
+		query.Set("continue", list.Metadata.Continue)
+	}
+	if err := count(all, want, is); err != nil {
+		return errors.Join(err, retry.Pause(ctx, 15*time.Second))
+	}
+	return nil
+}
+
+func count(sites []fleet.Site, want int, is func(fleet.Site) bool) error {
 	n := 0
 	for _, s := range sites {
-		if overview.Online(s) {
+		if is(s) {
 			n++
 		}
 	}
 	if n != want {
-		return fmt.Errorf("%d of %d are online", n, want)
+		return fmt.Errorf("only %d of %d", n, want)
 	}
 	return nil
 }
