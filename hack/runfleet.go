@@ -25,7 +25,7 @@ import (
 const demoHub = "10.88.0.2"
 
 // demoShops are the sites of "run --fleet". Their routers have the addresses after demoHub.
-var demoShops = []fleet.TokenRequest{
+var demoShops = []fleet.Approval{
 	{Name: "old-town", Labels: map[string]string{"region": "north", "ring": "pilot"}},
 	{Name: "riverside", Labels: map[string]string{"region": "north"}},
 	{Name: "airport", Labels: map[string]string{"region": "south"}},
@@ -67,6 +67,9 @@ func runFleet(ctx context.Context, o runOptions, built *image.Output, out io.Wri
 	}
 	say("three shops start, each behind a NAT; watch them arrive at %s", address)
 	if err := d.startShops(ctx); err != nil {
+		return err
+	}
+	if err := d.approve(starting); err != nil {
 		return err
 	}
 	if err := awaitText(starting, address, fmt.Sprintf("All %d sites are healthy", len(demoShops))); err != nil {
@@ -118,12 +121,12 @@ func (d *demo) startShops(ctx context.Context) error {
 	if err := errors.Join(err, os.MkdirAll(manifests, 0o755), os.WriteFile(filepath.Join(manifests, "prices.yaml"), []byte(demoManifest), 0o644)); err != nil {
 		return err
 	}
+	token, err := d.hub.CreateToken(ctx, fleet.TokenRequest{Description: "all shops"})
+	if err != nil {
+		return err
+	}
 	uplink := netip.MustParseAddr(demoHub)
 	for _, site := range demoShops {
-		token, err := d.hub.CreateToken(ctx, site)
-		if err != nil {
-			return err
-		}
 		uplink = uplink.Next()
 		shop, err := runner.OpenShop(ctx, runner.ShopOptions{Name: site.Name + "-router", Uplink: netip.PrefixFrom(uplink, 24)})
 		if err != nil {
@@ -132,6 +135,27 @@ func (d *demo) startShops(ctx context.Context) error {
 		d.ends = append(d.ends, shop.Close)
 		config := fmt.Appendf(nil, "cairn: {fleet: {url: %q, token: %q, signers: [%q]}}", "https://"+demoHub, token.Text, signer)
 		if _, err := d.start(ctx, runner.NativeOptions{Name: site.Name, Address: runner.ShopAddress(10), Router: shop.Router, Config: config}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// approve knows each shop by the name of its machine. An owner must not: whoever has the token can claim any.
+func (d *demo) approve(ctx context.Context) error {
+	for _, site := range demoShops {
+		if err := retry.Poll(ctx, time.Second, func(ctx context.Context) bool {
+			waiting, _ := d.hub.Applicants(ctx) // no answer: nobody
+			for _, a := range waiting {
+				if a.Node == site.Name {
+					site.Code = a.Code
+				}
+			}
+			return site.Code != ""
+		}); err != nil {
+			return fmt.Errorf("wait until %s connects: %w", site.Name, err)
+		}
+		if _, err := d.hub.Approve(ctx, site); err != nil {
 			return err
 		}
 	}

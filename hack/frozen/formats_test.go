@@ -201,7 +201,7 @@ var notFormats = map[string]string{
 		pkg/upgrade/health.Check pkg/upgrade/health.Progress pkg/upgrade/health.Verdict pkg/upgrade/signing.Document pkg/upgrade/verify.*`,
 	"Kubernetes, OCI, LUKS or Tang defines it": `
 		pkg/boot/tang.exchangeKey pkg/boot/tang.jwk pkg/boot/tang.signature pkg/cluster/kubeclient.* pkg/kube/airgap.survey.readConfig pkg/linux/luks.metadata
-		pkg/fleet/client.*ubeconfig* pkg/fleet/bundle.checkManifest pkg/fleet/site.node pkg/fleet/site.Upgrader.apply pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
+		pkg/fleet/client.*ubeconfig* pkg/fleet/bundle.object pkg/fleet/site.node pkg/fleet/site.Upgrader.apply pkg/machine/nodewatch.event pkg/machine/nodewatch.node* pkg/machine/support.* pkg/upgrade/ownnode.*
 		pkg/upgrade/health.container pkg/upgrade/health.parsePods pkg/upgrade/health.pod pkg/upgrade/health.state`,
 	"it reads a part of another format":       "pkg/backup/stage.Access.add pkg/fleet/site.upgrade*",
 	"it reads the version of other formats":   "pkg/cluster/versioned.Unmarshal",

@@ -25,7 +25,7 @@ const (
 	// ReportBurst reports ahead, so that the hub hears of a restart before it happens.
 	MaxReport      = 16 << 10
 	ReportInterval = time.Minute
-	ReportBurst    = 4
+	ReportBurst    = 8
 )
 
 // Hello is what a machine says of itself when it asks for a link.

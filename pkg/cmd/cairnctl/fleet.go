@@ -141,7 +141,8 @@ func fleetRemoveCommand() *cobra.Command {
 			return c.Remove(ctx, strings.ToLower(args[0]))
 		})
 	}, func(w io.Writer, m fleet.Metadata) error {
-		table.Printf(w, "Site %s is removed from the namespace %s. The shop itself keeps running.\n", m.Name, m.Namespace)
+		table.Printf(w, "Site %s is removed from the namespace %s. The shop itself keeps running.\n"+
+			"It waits for a new approval if its token is valid. A token with a name is spent, so that shop needs a new one.\n", m.Name, m.Namespace)
 		return nil
 	})
 }

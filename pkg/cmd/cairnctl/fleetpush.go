@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,7 @@ const fleetPushLong = `Check and sign a bundle, store it on the hub, and roll it
   config/agents.yaml    one for agents
 
 Values may have %{SITE}% and %{LABEL:key}%. A site takes the bundle only if its cairn.fleet.signers has the key.
-The rollout keeps the sites, waves and limits of the last push, unless you give others. "cairnctl help bundles" on any machine has more.`
+The rollout keeps the sites of the last push, unless you give others. "cairnctl help bundles" on any machine has more.`
 
 // pushed is the JSON of a push. A dry run has no rollout.
 type pushed struct {
@@ -44,6 +45,7 @@ func fleetPushCommand() *cobra.Command {
 	}
 	flags := addRolloutFlags(cmd, "bundle")
 	key := cmd.Flags().String("key", "", "sign with the private SSH key in `FILE`; with a public key, ssh-agent signs")
+	prune := cmd.Flags().Bool("prune", false, "also remove from the sites what earlier bundles had, and this one lacks")
 	dryRun := cmd.Flags().Bool("dry-run", false, "only check the files; that needs no key and no hub")
 	return show(cmd, func(_ context.Context, args []string) (p pushed, err error) {
 		fields, err := flags.fields()
@@ -66,7 +68,9 @@ func fleetPushCommand() *cobra.Command {
 		if err != nil {
 			return p, err
 		}
-		r, err := flags.await(push(cmd, flags.place(), files, signer, fields))
+		r, err := flags.await(push(cmd, flags.place(), files, fields, func(now time.Time) (bundle.Signed, error) {
+			return bundle.Sign(files, bundle.Head{Serial: now.Unix(), Prune: *prune}, signer)
+		}))
 		p.Signer, p.Rollout = ssh.FingerprintSHA256(signer.PublicKey()), &r
 		return p, err
 	}, func(w io.Writer, p pushed) error {
@@ -82,16 +86,28 @@ func fleetPushCommand() *cobra.Command {
 	})
 }
 
-func push(cmd *cobra.Command, at fleet.Metadata, files bundle.Files, signer ssh.Signer, fields client.Fields) (fleet.Rollout, error) {
+// push also names the files that the last bundle had and this one lacks.
+func push(cmd *cobra.Command, at fleet.Metadata, files bundle.Files, fields client.Fields, sign func(time.Time) (bundle.Signed, error)) (fleet.Rollout, error) {
 	now := time.Now()
-	if _, err := askHub(cmd, func(c client.Client, ctx context.Context) (any, error) {
-		return nil, c.CheckClock(ctx, at.Namespace, now)
-	}); err != nil {
-		return fleet.Rollout{}, err
-	}
-	signed, err := bundle.Sign(files, now.Unix(), signer)
+	last, err := askHub(cmd, func(c client.Client, ctx context.Context) (bundle.Signed, error) {
+		if err := c.CheckClock(ctx, at.Namespace, now); err != nil {
+			return nil, err
+		}
+		return c.LastBundle(ctx, at)
+	})
 	if err != nil {
 		return fleet.Rollout{}, err
+	}
+	signed, err := sign(now)
+	if err != nil {
+		return fleet.Rollout{}, err
+	}
+	if dropped := last.Dropped(files); len(dropped) > 0 {
+		fate := "What they brought stays at the sites, unless you push with --prune."
+		if head, _ := signed.Head(); head.Prune { // it was made a moment ago
+			fate = "What they brought is removed."
+		}
+		table.Printf(cmd.ErrOrStderr(), "The last bundle also had %s. %s\n", strings.Join(dropped, ", "), fate)
 	}
 	return askHub(cmd, func(c client.Client, ctx context.Context) (fleet.Rollout, error) {
 		return c.Push(ctx, at, signed, fields)

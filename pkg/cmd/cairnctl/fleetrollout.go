@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"time"
 
@@ -24,7 +25,8 @@ const fleetRolloutLong = `Bring sites to a release, wave by wave. A rollout stop
 
 const fleetRolloutStartLong = `Start a rollout of a release. Each site gets it from its own cairn.upgrade.source, and restarts in its own window.
 
-If a rollout has the name already, it begins again with this version. It keeps its sites, waves and limits, unless you give others.`
+If a rollout has the name already, it begins again with this version. It keeps its sites, unless you give others. Waves and limits
+are those of this command, or the defaults.`
 
 // defaultRollout is the name of the rollout of releases.
 const defaultRollout = "release"
@@ -41,7 +43,7 @@ func fleetRolloutCommand() *cobra.Command {
 		fleetRolloutRemoveCommand())
 }
 
-// rolloutFlags are the plan of a rollout. Only those that were given count.
+// rolloutFlags are the plan of a rollout.
 type rolloutFlags struct {
 	cmd           *cobra.Command
 	at            fleet.Metadata
@@ -65,7 +67,7 @@ func addRolloutFlags(cmd *cobra.Command, name string) *rolloutFlags {
 	return f
 }
 
-// fields returns what the flags change. The last wave has all sites that are left.
+// fields returns what the flags change. Only the selector outlasts a start: one hasty rollout must not leave the next without waves.
 func (f *rolloutFlags) fields() (client.Fields, error) {
 	all, given := client.Fields{"pause": false}, f.cmd.Flags().Changed
 	if given("selector") {
@@ -77,27 +79,15 @@ func (f *rolloutFlags) fields() (client.Fields, error) {
 			return nil, usageError{err}
 		}
 	}
-	var waves []fleet.Wave
-	for _, text := range f.waves {
-		w := fleet.Wave{Share: text}
-		if !strings.HasSuffix(text, "%") {
-			if w.Share = ""; strings.Trim(text, "0123456789") == "" {
-				return nil, usageError{fmt.Errorf("--wave is a selector such as ring=pilot, or a share such as 10%%, not %q", text)}
-			}
-			if w.Selector, err = fleet.ParseSelector(text); err != nil {
-				return nil, usageError{err}
-			}
-		}
-		waves = append(waves, w)
-	}
-	if len(waves) > 0 && waves[len(waves)-1].Share != "100%" {
-		waves = append(waves, fleet.Wave{Share: "100%"})
+	waves, err := client.ParseWaves(f.waves)
+	if err != nil {
+		return nil, usageError{err}
 	}
 	for _, flag := range []struct {
 		name, field string
 		value       any
 	}{{"wave", "waves", waves}, {"soak", "soak", f.soak.String()}, {"timeout", "timeout", f.timeout.String()}, {"max-failed", "maxFailed", f.maxFailed}} {
-		if given(flag.name) {
+		if all[flag.field] = nil; given(flag.name) { // the API server fills in the default
 			all[flag.field] = flag.value
 		}
 	}
@@ -109,12 +99,15 @@ func (f *rolloutFlags) place() fleet.Metadata {
 	return fleet.Metadata{Name: strings.ToLower(f.at.Name), Namespace: cmp.Or(f.at.Namespace, fleet.Everywhere)}
 }
 
-// await returns a rollout that was just started, or with --wait how it has ended.
+// await returns a rollout that was just started, or with --wait how it has ended. One without sites is a failure.
 func (f *rolloutFlags) await(r fleet.Rollout, err error) (fleet.Rollout, error) {
-	if err == nil && f.wait {
+	if refusal, ok := errors.AsType[*client.Refusal](err); ok && refusal.Code == http.StatusForbidden && f.at.Namespace == "" {
+		return r, fmt.Errorf("%w. For the sites of one region, give --namespace", err)
+	}
+	if err == nil && f.wait && r.Status.Total().Sites() > 0 {
 		return awaitRollout(f.cmd, r)
 	}
-	return r, findingIf(r.Status.Phase == fleet.RolloutStopped, err)
+	return r, findingIf(r.Status.Phase == fleet.RolloutStopped || r.Status.Total().Sites() == 0, err)
 }
 
 func fleetRolloutStartCommand() *cobra.Command {
@@ -217,18 +210,20 @@ func fleetRolloutStatusCommand() *cobra.Command {
 func awaitRollout(cmd *cobra.Command, r fleet.Rollout) (fleet.Rollout, error) {
 	told := ""
 	for !r.Judged() || r.Status.Phase != fleet.RolloutDone && r.Status.Phase != fleet.RolloutStopped {
-		if err := retry.Pause(cmd.Context(), 2*time.Second); err != nil {
-			return r, err
-		}
+		_ = retry.Pause(cmd.Context(), 2*time.Second) // the request below ends too
 		next, err := askHub(cmd, func(c client.Client, ctx context.Context) (fleet.Rollout, error) {
 			return c.Rollout(ctx, r.Metadata.Namespace, r.Metadata.Name)
 		})
 		text := next.Status.Summary
 		switch {
+		case cmd.Context().Err() != nil:
+			return r, errors.New("interrupted; the rollout goes on")
 		case errors.Is(err, remote.ErrUnreachable):
 			text = "the hub does not answer; trying again"
 		case err != nil:
 			return r, err
+		case next.Spec.Target() != r.Spec.Target():
+			return r, fmt.Errorf("somebody has started the rollout anew, with %q", next.Spec.Target())
 		default:
 			r = next
 		}

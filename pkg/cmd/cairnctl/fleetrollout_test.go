@@ -13,6 +13,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/cairn-os/cairn/pkg/fleet"
+	"github.com/cairn-os/cairn/pkg/fleet/bundle"
+	"github.com/cairn-os/cairn/pkg/fleet/bundle/bundletest"
 )
 
 const (
@@ -48,8 +50,11 @@ func TestRolloutCommands(t *testing.T) {
 		{"rollout status release", exitFailed, "luck\nand 1 more", ""},
 		{"rollout status release -n north", exitFailed, `no rollout "release"`, ""},
 		{"rollout status --wait", exitUsage, "need the name", ""},
-		{"rollout start v1.4.3", exitOK, "is running", `[{"op":"add","path":"/spec/downgrade","value":false},` +
-			`{"op":"add","path":"/spec/pause","value":false},{"op":"add","path":"/spec/version","value":"1.4.3"}]`},
+		{"rollout start v1.4.3", exitOK, "is running", `"/spec/pause","value":false},{"op":"add","path":"/spec/soak","value":null},` +
+			`{"op":"add","path":"/spec/timeout","value":null},{"op":"add","path":"/spec/version","value":"1.4.3"},{"op":"add","path":"/spec/waves","value":null}]`},
+		{"rollout start 1.4.3 --wave 200%", exitUsage, "from 1% to 100%", ""},
+		{"rollout start 1.4.3 --wave 50% --wave 10%", exitUsage, "cannot follow 50%", ""},
+		{"rollout start 1.4.3 --wave 100% --wave ring=pilot", exitUsage, "would be empty", ""},
 		{"rollout start 1.4.3 --wave ring=pilot --wave 10%", exitOK, "", `"values":["pilot"]}]}},{"share":"10%"},{"share":"100%"}]`},
 		{"rollout start 1.4.3 --soak 2d --selector=", exitOK, "", `"/spec/selector","value":{}},{"op":"add","path":"/spec/soak","value":"48h0m0s"}`},
 		{"rollout start 1.4.3 --wave 10", exitUsage, "a share such as 10%", ""},
@@ -80,7 +85,9 @@ func TestFleetPush(t *testing.T) {
 	t.Chdir(dir)
 	changes := hubAt(t, map[string]any{
 		"POST " + bundlesPath: fleet.Rollout{Metadata: fleet.RolloutMetadata{Created: time.Now()}}, "DELETE " + bundlesPath: struct{}{},
-		"POST " + rolloutsPath: fleet.Rollout{Status: fleet.RolloutStatus{Phase: fleet.RolloutRunning}},
+		"POST " + rolloutsPath:       fleet.Rollout{Status: fleet.RolloutStatus{Phase: fleet.RolloutRunning, Waves: []fleet.Tally{{fleet.TurnRunning: 1}}}},
+		"GET " + fleet.SummariesPath: fleet.SummaryList{}, "GET " + rolloutsPath + "/bundle": fleet.Rollout{Spec: fleet.RolloutSpec{Bundle: "last"}},
+		"GET " + bundlesPath + "/last": map[string]any{"data": bundletest.Sign(t, "ci", 1, bundle.Files{"manifests/gone.yaml": "#"})},
 	})
 	for _, tt := range []struct {
 		line       string
@@ -92,6 +99,8 @@ func TestFleetPush(t *testing.T) {
 		{". --key key", exitFailed, "key has no place", ""},
 		{"shops --key shops/config/all.yaml", exitFailed, "the SSH key shops/config/all.yaml", ""},
 		{"shops --key key --wave 100%", exitOK, "Signed with SHA256:", `"kind":"Rollout","metadata":{"name":"bundle","namespace":"kube-system"},"spec":{"bundle":"bundle-20`},
+		{"shops --key key", exitOK, "also had manifests/gone.yaml. What they brought stays", "Rollout"},
+		{"shops --key key --prune", exitOK, "What they brought is removed", "Rollout"},
 		{"shops --key key -o json", exitOK, `"phase": "Running"`, `"signature":"`},
 	} {
 		out, errs, code := cairnctl(t, paths{}, strings.Fields("fleet push "+tt.line)...)

@@ -161,8 +161,12 @@ func printFleetFacts(t io.Writer, o overview.Overview) {
 		codes = append(codes, a.Code)
 	}
 	for _, r := range o.Rollouts {
-		if total := r.Status.Total(); total[fleet.TurnDone] < total.Sites() || r.Status.Phase != fleet.RolloutDone {
-			rollouts = append(rollouts, fmt.Sprintf("%s %s (%d/%d)", cell(r.Metadata.Name), strings.ToLower(cell(string(r.Status.Phase))), total[fleet.TurnDone], total.Sites()))
+		total := r.Status.Total()
+		text := fmt.Sprintf("%s %s (%d/%d)", cell(r.Metadata.Name), strings.ToLower(cell(string(r.Status.Phase))), total.Done(), total.Sites())
+		if r.Status.Phase == fleet.RolloutStopped {
+			rollouts = slices.Insert(rollouts, 0, text)
+		} else if total.Done() < total.Sites() || r.Status.Phase != fleet.RolloutDone {
+			rollouts = append(rollouts, text)
 		}
 	}
 	gap := "\n"

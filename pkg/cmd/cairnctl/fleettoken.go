@@ -72,7 +72,7 @@ func printShopConfig(w io.Writer, k fleet.Token, host string) {
 		host = "hub.example.com"
 	}
 	address := strings.TrimSuffix(net.JoinHostPort(host, strconv.Itoa(k.Port)), ":443")
-	table.Printf(w, "Add this to the config of a shop's servers. As url, give the address at which shops reach the hub.\n\n"+
+	table.Printf(w, "Add this to the config of a shop's machines. As url, give the address at which shops reach the hub.\n\n"+
 		"cairn:\n  fleet:\n    url: https://%s\n    token: %s\n\n", address, k.Text)
 }
 

@@ -18,6 +18,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"slices"
 
 	"github.com/hiddeco/sshsig"
 	"golang.org/x/crypto/ssh"
@@ -60,11 +61,17 @@ type Head struct {
 	Serial int64           `json:"serial"`
 	Parts  map[Part]string `json:"parts"`            // the SHA-256 of each that has files
 	Labels []string        `json:"labels,omitempty"` // that its templates name
+	// Prune says that what the bundle lacks is to go from the sites: the objects of other files, and a config that it does not have.
+	Prune bool `json:"prune,omitempty"`
 }
 
-// Sign packs and signs files that Read has returned.
-func Sign(files Files, serial int64, signer ssh.Signer) (Signed, error) {
-	signed, head := Signed{}, Head{Format: format, Serial: serial, Parts: map[Part]string{}, Labels: labelsIn(files)}
+// Changes reports whether the bundle is about a part.
+func (h Head) Changes(part Part) bool { return h.Prune || h.Parts[part] != "" }
+
+// Sign packs and signs files that Read has returned. Of head it takes Serial and Prune.
+func Sign(files Files, head Head, signer ssh.Signer) (Signed, error) {
+	signed := Signed{}
+	head.Format, head.Parts, head.Labels = format, map[Part]string{}, labelsIn(files)
 	size := 0
 	for _, part := range []Part{Manifests, Servers, Agents} {
 		some := files.of(part)
@@ -156,7 +163,30 @@ func (s Signed) Whole(h Head) bool {
 }
 
 // Open returns the files of a part, with the values in the place of their templates. There may be none.
-func (s Signed) Open(h Head, part Part, values Values) (files Files, err error) {
+func (s Signed) Open(h Head, part Part, values Values) (Files, error) {
+	files, err := s.unpack(h, part)
+	if err != nil {
+		return nil, err
+	}
+	return files.fill(values)
+}
+
+// Dropped returns the paths of the files in s that next lacks, sorted. It leaves out what cannot be read.
+func (s Signed) Dropped(next Files) (paths []string) {
+	h, _ := s.Head()
+	for part := range h.Parts {
+		files, _ := s.unpack(h, part)
+		for path := range files {
+			if _, stays := next[path]; !stays {
+				paths = append(paths, path)
+			}
+		}
+	}
+	slices.Sort(paths)
+	return slices.Compact(paths)
+}
+
+func (s Signed) unpack(h Head, part Part) (files Files, err error) {
 	if h.Parts[part] == "" {
 		return nil, nil
 	}
@@ -170,5 +200,5 @@ func (s Signed) Open(h Head, part Part, values Values) (files Files, err error) 
 	if err != nil {
 		return nil, fmt.Errorf("unpack the bundle's part for %s: %w", part, err)
 	}
-	return files.fill(values)
+	return files, nil
 }

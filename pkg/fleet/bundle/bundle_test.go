@@ -27,6 +27,8 @@ import (
 
 const prices = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: prices}\n"
 
+func other(name string) string { return strings.Replace(prices, "prices", name, 1) }
+
 func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -47,7 +49,7 @@ func TestRead(t *testing.T) {
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(prices, "\n", "\r\n"), ""), "\x00") + "\x00"
 	dir := directory(t, bundle.Files{
 		"README.md": "", ".git/HEAD": "", "manifests/.DS_Store": "", "manifests/till/A.YAML": utf16, "manifests/gone.yaml": "# removed\n",
-		"manifests/list.json": `{"apiVersion": "v1", "kind": "List", "items": []}`, "manifests/two.yml": "---\n" + prices + "---\n---\n" + prices,
+		"manifests/list.json": `{"apiVersion": "v1", "kind": "List", "items": []}`, "manifests/two.yml": "---\n" + other("a") + "---\n---\n" + other("b"),
 		"config/all.yaml": "cairn:\n  network: {nameservers: [10.%{LABEL:net}%.0.1]}\n",
 	})
 	must(t, os.Symlink("all.yaml", dir+"/config/agents.yaml"))
@@ -67,23 +69,25 @@ func TestReadRefuses(t *testing.T) {
 		many[fmt.Sprintf("manifests/%d.yaml", i)] = "#"
 	}
 	for want, files := range map[string]bundle.Files{
-		"has no files":                       {"README.md": "x"},
-		"shop.yaml has no place":             {"shop.yaml": prices},
-		"config/server.yaml has no place":    {"config/server.yaml": "#"},
-		"a.yaml.txt has no place":            {"manifests/a.yaml.txt": prices},
-		"a.yaml is empty":                    {"manifests/a.yaml": ""},
-		"UTF-8":                              {"manifests/a.yaml": prices + "data: {a: \xe4}"},
-		"at most 1 MiB":                      {"manifests/a.yaml": strings.Repeat("#", 1<<19), "manifests/b.yaml": strings.Repeat("#", 1<<19+1)},
-		"and 1000 files":                     many,
-		"manifests/a.yaml: line":             {"manifests/a.yaml": prices + "data: [\n"},
-		"a.yaml:5: an object needs":          {"manifests/a.yaml": prices + "---\nreplicas: 2\n"},
-		"a.yaml:4: %{site}% is no template":  {"manifests/a.yaml": prices + "data: {a: %{site}%}"},
-		"%{LABEL region}% is no template":    {"manifests/a.yaml": prices + "data: {a: %{LABEL region}%}"},
-		"a.yaml:4: a template fills only":    {"manifests/a.yaml": prices + "data: {%{SITE}%: a}"},
-		"config/all.yaml:1: ssh_keys":        {"config/all.yaml": "ssh_keys: [%{SITE}%]"},
-		"the key is cut short":               {"config/agents.yaml": "ssh_authorized_keys: [ssh-ed25519 AAAA]"},
-		"cannot change cairn.fleet":          {"config/servers.yaml": "cairn: {fleet: {allow: admin}}"},
-		"only a boot applies: hostname, run": {"config/all.yaml": "{hostname: a, run_cmd: [b]}"},
+		"has no files":                      {"README.md": "x"},
+		"shop.yaml has no place":            {"shop.yaml": prices},
+		"config/server.yaml has no place":   {"config/server.yaml": "#"},
+		"a.yaml.txt has no place":           {"manifests/a.yaml.txt": prices},
+		"a.yaml is empty":                   {"manifests/a.yaml": ""},
+		"UTF-8":                             {"manifests/a.yaml": prices + "data: {a: \xe4}"},
+		"at most 1 MiB":                     {"manifests/a.yaml": strings.Repeat("#", 1<<19), "manifests/b.yaml": strings.Repeat("#", 1<<19+1)},
+		"and 1000 files":                    many,
+		"manifests/a.yaml: line":            {"manifests/a.yaml": prices + "data: [\n"},
+		"a.yaml:5: an object needs":         {"manifests/a.yaml": prices + "---\nreplicas: 2\n"},
+		"a.yaml:4: %{site}% is no template": {"manifests/a.yaml": prices + "data: {a: %{site}%}"},
+		"%{LABEL region}% is no template":   {"manifests/a.yaml": prices + "data: {a: %{LABEL region}%}"},
+		"%{LABEL:a} is no template":         {"manifests/a.yaml": prices + "data: {a: '%{LABEL:a}'}"},
+		"b.yaml:1: ConfigMap prices is in manifests/a.yaml too": {"manifests/a.yaml": prices, "manifests/b.yaml": prices},
+		"a.yaml:4: a template fills only":                       {"manifests/a.yaml": prices + "data: {%{SITE}%: a}"},
+		"config/all.yaml:1: ssh_keys":                           {"config/all.yaml": "ssh_keys: [%{SITE}%]"},
+		"the key is cut short":                                  {"config/agents.yaml": "ssh_authorized_keys: [ssh-ed25519 AAAA]"},
+		"cannot change cairn.fleet":                             {"config/servers.yaml": "cairn: {fleet: {allow: admin}}"},
+		"only a boot applies: hostname, run":                    {"config/all.yaml": "{hostname: a, run_cmd: [b]}"},
 	} {
 		if _, err := bundle.Read(directory(t, files)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("Read = %v; want %q", err, want)
@@ -165,6 +169,9 @@ func TestSignature(t *testing.T) {
 			t.Errorf("%s get %q, and the config %q, %v; want %s", part, opened, text, err, want)
 		}
 	}
+	if got := signed.Dropped(bundle.Files{"config/servers.yaml": ""}); !slices.Equal(got, []string{"config/all.yaml", "manifests/a.yaml"}) {
+		t.Errorf("Dropped = %q", got)
+	}
 	with := func(key string, value []byte) bundle.Signed {
 		changed := maps.Clone(signed)
 		changed[key] = value
@@ -212,7 +219,7 @@ func TestLoadSigner(t *testing.T) {
 		signer, err := bundle.LoadSigner(t.Context(), filepath.Join(dir, name), func() (string, error) { return "open", nil })
 		var signed bundle.Signed
 		if err == nil {
-			signed, err = bundle.Sign(nil, 1, signer)
+			signed, err = bundle.Sign(nil, bundle.Head{}, signer)
 		}
 		if err == nil {
 			_, err = signed.Verify([]string{string(ssh.MarshalAuthorizedKey(public))})

@@ -134,9 +134,10 @@ func (f Files) check() error {
 		values.Labels[key] = sample
 	}
 	filled, err := f.fill(values)
+	seen := map[object]string{}
 	for _, name := range slices.Sorted(maps.Keys(filled)) {
 		if strings.HasPrefix(name, ManifestsDir) {
-			err = errors.Join(err, checkManifest(name, filled[name]))
+			err = errors.Join(err, checkManifest(name, filled[name], seen))
 		} else {
 			err = errors.Join(err, checkConfig(name, filled[name]))
 		}
@@ -144,15 +145,19 @@ func (f Files) check() error {
 	return err
 }
 
-// checkManifest refuses a document that is no object of Kubernetes. Only a cluster knows whether its fields are right.
-func checkManifest(name, text string) error {
+// object is what names an object of Kubernetes.
+type object struct {
+	APIVersion string `yaml:"apiVersion"`
+	Kind       string
+	Metadata   struct{ Name, Namespace string }
+}
+
+// checkManifest refuses a document that is no object of Kubernetes, or one that seen has with its file. Only a cluster knows whether its
+// fields are right.
+func checkManifest(name, text string, seen map[object]string) error {
 	all, err := documents(name, text)
 	for _, document := range all {
-		var o struct {
-			APIVersion string `yaml:"apiVersion"`
-			Kind       string
-			Metadata   struct{ Name string }
-		}
+		var o object
 		root := document.Content[0]
 		if root.Tag == "!!null" { // it has only comments
 			continue
@@ -161,6 +166,11 @@ func checkManifest(name, text string) error {
 		if !named || o.APIVersion == "" || o.Kind == "" {
 			return fmt.Errorf("%s:%d: an object needs apiVersion, kind and metadata.name, each once", name, root.Line)
 		}
+		sameEverywhere := o.Metadata.Name != "" && !strings.Contains(o.Metadata.Name+o.Metadata.Namespace, sample)
+		if first, twice := seen[o]; twice && sameEverywhere {
+			return fmt.Errorf("%s:%d: %s %s is in %s too", name, root.Line, o.Kind, o.Metadata.Name, first)
+		}
+		seen[o] = name
 	}
 	return err
 }

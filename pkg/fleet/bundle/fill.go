@@ -24,7 +24,9 @@ type Values struct {
 
 var (
 	// template matches %{SITE}% and %{LABEL:key}%, and also what is meant as one of them and is misspelt.
-	template = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`(?i)%\{ *(?:site|label)[^{}\n]*\}%`) })
+	template = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`(?i:%\{ *(?:site|label)[^{}\n]*\}%)|%\{(?:SITE|LABEL:[\w./-]+)\}`)
+	})
 	labelKey = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^%\{LABEL:([\w./-]+)\}%$`) })
 	// plainValue matches the value of a label. No shell and no YAML finds anything but a word in it.
 	plainValue = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^([A-Za-z0-9]([\w.-]{0,61}[A-Za-z0-9])?)?$`) })

@@ -45,6 +45,20 @@ func (c Client) CheckClock(ctx context.Context, namespace string, now time.Time)
 	return nil
 }
 
+// LastBundle returns the bundle of the Rollout at m, or nil if either is missing. Nobody has checked it.
+func (c Client) LastBundle(ctx context.Context, m fleet.Metadata) (bundle.Signed, error) {
+	var r fleet.Rollout
+	var last struct{ Data bundle.Signed }
+	err := c.do(ctx, kubeclient.Request{Path: objectPath(fleet.RolloutResource, m)}, &r)
+	if m.Name = r.Spec.Bundle; err == nil && m.Name != "" {
+		err = c.do(ctx, kubeclient.Request{Path: objectPath(fleet.BundleResource, m)}, &last)
+	}
+	if refusedWith(err, http.StatusNotFound) {
+		return nil, nil
+	}
+	return last.Data, err
+}
+
 // Push stores a bundle, and starts the Rollout at m with it. It deletes the bundles that were pushed for that Rollout before.
 func (c Client) Push(ctx context.Context, m fleet.Metadata, signed bundle.Signed, fields Fields) (fleet.Rollout, error) {
 	head, err := signed.Head()

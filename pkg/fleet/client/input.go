@@ -3,6 +3,7 @@ package client
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"unicode"
 
@@ -40,4 +41,32 @@ func ParseLabels(pairs []string) (map[string]string, error) {
 		labels[key] = value
 	}
 	return labels, nil
+}
+
+// ParseWaves reads selectors such as ring=pilot, and rising shares such as 10%. It adds a last wave for the sites that are left.
+func ParseWaves(texts []string) (waves []fleet.Wave, _ error) {
+	share := 0
+	for _, text := range texts {
+		percent, notNumber := strconv.Atoi(strings.TrimSuffix(text, "%"))
+		switch {
+		case share == 100:
+			return nil, fmt.Errorf("the wave %q would be empty, because the one before it has all sites", text)
+		case notNumber != nil:
+			selector, err := fleet.ParseSelector(text)
+			if err != nil {
+				return nil, err
+			}
+			waves = append(waves, fleet.Wave{Selector: selector})
+		case !strings.HasSuffix(text, "%") || percent < 1 || percent > 100:
+			return nil, fmt.Errorf("a wave is a selector such as ring=pilot, or a share such as 10%% from 1%% to 100%%, not %q", text)
+		case percent <= share:
+			return nil, fmt.Errorf("a share includes the waves before it, so %s cannot follow %d%%", text, share)
+		default:
+			share, waves = percent, append(waves, fleet.Wave{Share: fmt.Sprint(percent, "%")})
+		}
+	}
+	if share < 100 {
+		waves = append(waves, fleet.Wave{Share: "100%"})
+	}
+	return waves, nil
 }

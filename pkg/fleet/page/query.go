@@ -92,7 +92,7 @@ func (p Page) matches(q Query, s fleet.Site) bool {
 
 // mentions reports whether each word of search is in something by which a caller may know the site.
 func mentions(s fleet.Site, search string) bool {
-	known := []string{s.Metadata.Name, s.Metadata.Namespace}
+	known := []string{s.Metadata.Name, s.Metadata.Namespace, s.Spec.Key.Code()}
 	for key, value := range s.Metadata.Labels {
 		known = append(known, key+"="+value)
 	}

@@ -72,6 +72,9 @@ func (p Page) fleetView(q Query) *fleetView {
 // Troubled reports whether the list of problems has an entry.
 func (v *fleetView) Troubled() bool { return len(v.Offline)+len(v.Silent)+len(v.Problems) > 0 }
 
+// Stopped reports whether a Rollout waits for a person.
+func (v *fleetView) Stopped() bool { return overview.AnyStopped(v.Rollouts) }
+
 func (v *fleetView) paginate(found []*fleet.Site, q Query) {
 	pages := (len(found) + pageRows - 1) / pageRows
 	page := q.page(pages)

@@ -40,7 +40,8 @@ func machineStages(ctx context.Context, api kubeclient.Client, revision string, 
 			s, part = &servers, bundle.Servers
 		}
 		switch p := bundle.OutcomeIn(n.Metadata.Annotations, revision); {
-		case h.Parts[part] == "":
+		case !h.Changes(part):
+		case h.Parts[part] == "" && n.Metadata.Annotations[bundle.OutcomeAnnotation] == "": // it has no config to prune
 		case p.Phase == "" && !m.Ready:
 			s.off = append(s.off, m.Name)
 		case n.Metadata.Annotations[bundle.OutcomeAnnotation] == "":
@@ -72,7 +73,7 @@ func (b *Bundles) advance(ctx context.Context, api kubeclient.Client, t fleet.Ta
 			return fleet.Progress{}, err
 		}
 	}
-	if head.Parts[bundle.Manifests] != "" {
+	if head.Changes(bundle.Manifests) {
 		rest.add("manifests", bundle.OutcomeIn(released.Metadata.Annotations, e.Revision()))
 	}
 	switch off := append(servers.off, rest.off...); {

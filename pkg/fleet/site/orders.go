@@ -87,7 +87,11 @@ func (o *orders) answer(p part, progress fleet.Progress) {
 	if progress.Phase != p.answer.Phase || progress.Target != p.answer.Target {
 		o.log.Info("the hub's order", "for", p.name, "target", progress.Target, "phase", progress.Phase, "message", progress.Message)
 	}
-	urgent := phaseOf(progress) != phaseOf(*p.answer)
+	reworded := *p.answer // that can wait for the next report, unless it is the first reason
+	if reworded.Message != "" {
+		reworded.Message = progress.Message
+	}
+	urgent := progress != reworded
 	if *p.answer = progress; urgent {
 		announce(&o.answered)
 	}

@@ -26,7 +26,7 @@ const (
 //
 //	what differs from the last one sent                          it is sent
 //	a machine's readiness or version, the codes of its errors    at once
-//	the site's agents or CAs, the phase of an order              at once
+//	the site's agents or CAs, its answer to an order             at once
 //	other facts of a machine, warnings, objects                  at once, unless dailyBytes are used up
 //	only texts and times of problems                             the same, but at most once in wordingAge
 type pacer struct {
@@ -60,8 +60,8 @@ func (p *pacer) admit(r fleet.Report, now time.Time) bool {
 func digest(r fleet.Report) (d digests, size int) {
 	machines, _ := json.Marshal(r.Machines) // fit has made sure that it can be written
 	whole, _ := json.Marshal(r)
-	urgent := []string{fmt.Sprint(r.SeesCluster, r.Roster, phaseOf(r.Answers.Upgrade), phaseOf(r.Answers.Bundle))}
-	facts := []string{string(machines), fmt.Sprint(r.MoreMachines, r.Answers)}
+	urgent := []string{fmt.Sprint(r.SeesCluster, r.Roster, r.Answers)}
+	facts := []string{string(machines), fmt.Sprint(r.MoreMachines)}
 	for _, m := range r.Machines {
 		urgent = append(urgent, fmt.Sprintln(m.Name, m.Ready, m.Version))
 	}
@@ -72,11 +72,6 @@ func digest(r fleet.Report) (d digests, size int) {
 		}
 	}
 	return digests{sumOfSet(urgent), sumOfSet(facts), sha256.Sum256(whole)}, len(whole)
-}
-
-func phaseOf(p fleet.Progress) fleet.Progress {
-	p.Message = ""
-	return p
 }
 
 func sumOfSet(lines []string) [sha256.Size]byte {

@@ -77,8 +77,8 @@ func (u *upgradeObject) progress(t fleet.Task) fleet.Progress {
 		return fleet.Progress{}
 	case s.Phase == "Restarting":
 		return t.Answer(fleet.PhaseApplying, s.Summary)
-	case unable != nil: // also for a moment while it boots, so that is no refusal
-		return t.Answer(fleet.PhasePreparing, unable.Name+": "+unable.Message)
+	case unable != nil:
+		return t.Answer(fleet.PhaseRefused, unable.Name+": "+unable.Message)
 	}
 	return t.Answer(fleet.PhasePreparing, s.Summary)
 }

@@ -55,6 +55,7 @@ func TestUpgrader(t *testing.T) {
 		"between two windows":    {task: hold, has: upgradeOf("Waiting", "Done", "Prepared"), phase: fleet.PhasePreparing},
 		"a till is off":          {task: goOn, has: upgradeOf("Waiting", "Done", "Off"), phase: fleet.PhaseDone},
 		"a server is off":        {task: goOn, has: upgradeOf("Waiting", "Off", "Done"), phase: fleet.PhasePreparing},
+		"no second slot":         {task: goOn, has: upgradeOf("Waiting", "Unable"), phase: fleet.PhaseRefused},
 		"rolled back":            {task: goOn, has: upgradeOf("Failed", "Done", "Failed"), phase: fleet.PhaseFailed},
 		"again":                  {task: fleet.Task{Target: "1.4.2", Attempt: 1}, has: upgradeOf("Failed", "Failed"), phase: fleet.PhasePreparing, writes: "DELETE" + runs},
 		"an outdated status":     {task: goOn, has: strings.Replace(upgradeOf("Done", "Done"), `"generation":1`, `"generation":2`, 1), waits: true},

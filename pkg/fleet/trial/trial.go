@@ -178,6 +178,9 @@ func (m *Machine) open(e bundle.Edition, r *record) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(files) == 0 && head.Prune {
+		return []byte("# The bundle has no config for this machine.\n"), nil
+	}
 	return files.Config(m.Part)
 }
 

@@ -131,13 +131,20 @@ func TestRemovedKeyStaysOut(t *testing.T) {
 	if m.admits(nora); m.running.Cairn.Labels["shop"] != "shop-1" {
 		t.Errorf("the labels are %v; want the site's name", m.running.Cairn.Labels)
 	}
-	m.publish("ci", 3, "# nothing any more\n")
+	onlyManifests := func(head bundle.Head) {
+		m.edition = bundle.Edition{Signed: bundletest.SignHead(t, "ci", head, bundle.Files{"manifests/a.yaml": "#"})}.Data(bundle.Agents)
+	}
+	onlyManifests(bundle.Head{Serial: 3})
+	if m.becomes(1, fleet.PhaseDone, ""); len(m.running.Cairn.Labels) == 0 {
+		t.Error("a bundle without a config has removed the labels")
+	}
+	onlyManifests(bundle.Head{Serial: 3, Prune: true})
 	m.becomes(3, fleet.PhaseDone, "")
 	if m.admits(nora); len(m.running.Cairn.Labels) > 0 {
 		t.Errorf("the labels are %v; want none", m.running.Cairn.Labels)
 	}
 	reloads := m.config.Reloads
-	m.publish("ci", 4, "# nothing any more\n")
+	onlyManifests(bundle.Head{Serial: 4, Prune: true})
 	if m.becomes(1, fleet.PhaseDone, ""); m.config.Reloads != reloads {
 		t.Error("the same config is tried again")
 	}

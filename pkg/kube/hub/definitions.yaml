@@ -130,6 +130,8 @@ spec:
                 x-kubernetes-validations:
                 - rule: size(self) > 0 && has(self[size(self)-1].share) && self[size(self)-1].share == '100%'
                   message: "the last wave must have the share 100%"
+                - rule: self.exists_one(w, has(w.share) && w.share == '100%')
+                  message: "exactly one wave must have the share 100%"
                 items:
                   type: object
                   x-kubernetes-validations:

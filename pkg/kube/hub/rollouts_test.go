@@ -114,6 +114,10 @@ func testRollout(t *testing.T, api *apiservertest.Server) {
 	later.isOrdered(fleet.Order{Upgrade: task})
 	later.answer(fleet.Answers{Upgrade: task.Answer(fleet.PhaseDone, "")})
 	stores(t.Context(), "2/2 done")
+	r, err = team.StartRollout(t.Context(), at, client.Fields{"version": "1.4.4", "waves": nil, "soak": nil, "maxFailed": nil})
+	if err != nil || len(r.Spec.Waves) != 3 || r.Spec.Soak != "1h" || r.Spec.Selector == nil {
+		t.Errorf("a start without a plan gives %+v, %v; want the default waves, and the same sites", r.Spec, err)
+	}
 	must(t, team.RemoveRollout(t.Context(), at))
 	later.isOrdered(fleet.Order{})
 	for name, namespace := range map[string]string{"pilot": "north", "later": "north", "abroad": "south"} {

@@ -27,7 +27,13 @@ func Line(name string) string {
 // Sign signs files with the key of a name, whatever they have.
 func Sign(t testing.TB, name string, serial int64, files bundle.Files) bundle.Signed {
 	t.Helper()
-	signed, err := bundle.Sign(files, serial, Signer(name))
+	return SignHead(t, name, bundle.Head{Serial: serial}, files)
+}
+
+// SignHead is Sign with more than a serial number.
+func SignHead(t testing.TB, name string, head bundle.Head, files bundle.Files) bundle.Signed {
+	t.Helper()
+	signed, err := bundle.Sign(files, head, Signer(name))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/types"
 	coreinformers "k8s.io/client-go/informers/core/v1"
 	"k8s.io/client-go/kubernetes"
@@ -32,6 +34,8 @@ const (
 	// The pauses between two looks: while manifests are applied, after they have failed, and once they are done.
 	eagerPause, failedPause, idlePause = 5 * time.Second, time.Minute, 24 * time.Hour
 )
+
+var errDeadline = errors.New("it is not ready after its progressDeadlineSeconds")
 
 // Controller follows the Secret bundle.AgentsSecret. All fields are required.
 type Controller struct {
@@ -101,7 +105,7 @@ func (c *Controller) pass(ctx context.Context, secret *corev1.Secret, now time.T
 		if awaited, _, _ = strings.Cut(err.Error(), "\n"); c.failing.IsZero() {
 			c.failing = now
 		}
-		if before == fleet.PhaseFailed || now.Sub(c.failing) >= patience {
+		if before == fleet.PhaseFailed || errors.Is(err, errDeadline) || now.Sub(c.failing) >= patience {
 			phase = fleet.PhaseFailed
 		}
 	}
@@ -115,6 +119,7 @@ func (c *Controller) open(ctx context.Context, e bundle.Edition) (deploy.Group, 
 	if err != nil {
 		return group, err
 	}
+	group.Prune = head.Prune
 	whole, err := c.Client.CoreV1().Secrets(bundle.Namespace).Get(ctx, bundle.WholeSecret, metav1.GetOptions{})
 	if err != nil {
 		return group, err
@@ -142,10 +147,10 @@ func (c *Controller) apply(ctx context.Context, group deploy.Group) (awaited str
 		name := o.GetKind() + " " + o.GetNamespace() + "/" + o.GetName()
 		runs, err := c.runs(ctx, o)
 		if err != nil {
-			return "", fmt.Errorf("%s: %w", name, err)
+			return "", fmt.Errorf("%s: %w%s", name, err, c.cause(ctx, o))
 		}
 		if !runs && awaited == "" {
-			awaited = name + " is not ready"
+			awaited = name + " is not ready" + c.cause(ctx, o)
 		}
 	}
 	return awaited, err
@@ -157,9 +162,29 @@ func (c *Controller) runs(ctx context.Context, o *unstructured.Unstructured) (bo
 	}
 	result, err := status.Compute(o)
 	if err == nil && result.Status == status.FailedStatus {
-		err = errors.New(result.Message)
+		err = errDeadline
 	}
 	return err == nil && result.Status == status.CurrentStatus, err
+}
+
+// cause returns a colon and why a container of a workload waits, or "".
+func (c *Controller) cause(ctx context.Context, o *unstructured.Unstructured) string {
+	selector, _, _ := unstructured.NestedStringMap(o.Object, "spec", "selector", "matchLabels")
+	if len(selector) == 0 {
+		return ""
+	}
+	pods, err := c.Client.CoreV1().Pods(o.GetNamespace()).List(ctx, metav1.ListOptions{LabelSelector: labels.Set(selector).String()})
+	if err != nil {
+		return ""
+	}
+	for _, pod := range pods.Items {
+		for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
+			if w := s.State.Waiting; w != nil {
+				return fmt.Sprintf(": %s, with the image %s", w.Reason, s.Image)
+			}
+		}
+	}
+	return ""
 }
 
 func (c *Controller) tell(ctx context.Context, secret *corev1.Secret, outcome string) error {

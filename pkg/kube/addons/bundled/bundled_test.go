@@ -225,4 +225,15 @@ func testManifests(t *testing.T, s *shop) {
 		{"type": "Progressing", "status": "True", "reason": "NewReplicaSetAvailable"}]}}`), metav1.PatchOptions{}, "status")
 	must(t, err)
 	s.is(fleet.PhaseDone, "")
+
+	s.standing.Order.Bundle.Target = "pruned"
+	s.offer("pruned", bundletest.SignHead(t, "ci", bundle.Head{Serial: 22, Prune: true}, bundle.Files{"manifests/prices.yaml": prices("'55'")}))
+	s.is(fleet.PhaseApplying, "server: not begun")
+	s.says("server", fleet.PhaseDone)
+	s.says("till", fleet.PhaseDone)
+	s.is(fleet.PhaseDone, "")
+	s.sells("55")
+	if till, err := s.client.AppsV1().Deployments("default").Get(t.Context(), "till", metav1.GetOptions{}); err == nil && till.DeletionTimestamp == nil {
+		t.Error("a Deployment stays although its file is pruned")
+	}
 }

@@ -26,7 +26,7 @@ spec:
           status:
             type: object
             properties:
-              state: {type: string, description: "Applying, Applied, Failed, or Removed if a file with an error or a warning is gone."}
+              state: {type: string, description: "Applying, Applied, Failed, or Removed if a file with an error or a warning is gone, or has left a bundle."}
               error: {type: string}
               warnings:
                 type: array

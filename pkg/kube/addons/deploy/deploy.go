@@ -194,7 +194,7 @@ const (
 	stateApplying = "Applying"
 	stateApplied  = "Applied"
 	stateFailed   = "Failed"
-	stateRemoved  = "Removed" // its file had an error or warnings, and is gone
+	stateRemoved  = "Removed" // its file had an error or warnings, and is gone; or it has left a Group
 )
 
 // storedAddon is an Addon as it is in the cluster.

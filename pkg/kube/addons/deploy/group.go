@@ -15,6 +15,8 @@ import (
 type Group struct {
 	Name  string
 	Files map[string]string // by their paths
+	// Prune makes the files that have left the group count as files without objects.
+	Prune bool
 }
 
 func (g Group) manifests() (all []Manifest) {
@@ -25,19 +27,24 @@ func (g Group) manifests() (all []Manifest) {
 	return all
 }
 
-// SyncGroup is Sync for the files of g. As in the manifests directory, a file that has left g deletes no object, and its errors end.
+// SyncGroup is Sync for the files of g. Without Prune, a file that has left g deletes no object, and its Addon says that it is removed.
 func (a *Applier) SyncGroup(ctx context.Context, g Group) error {
-	manifests := g.manifests()
-	err := a.Sync(ctx, manifests...)
-	all, listErr := listAddons(ctx, a.addons)
-	c := a.objects()
+	all, err := listAddons(ctx, a.addons)
+	if err != nil {
+		return err
+	}
+	manifests, c := g.manifests(), a.objects()
 	for _, addon := range all {
-		left := strings.HasPrefix(addon.name, g.Name+".") && !slices.ContainsFunc(manifests, func(m Manifest) bool { return m.Name == addon.name })
-		if left && (addon.Status.unfinished() || len(addon.Status.Warnings) > 0) {
+		stays := slices.ContainsFunc(manifests, func(m Manifest) bool { return m.Name == addon.name })
+		switch {
+		case stays || !strings.HasPrefix(addon.name, g.Name+"."):
+		case g.Prune:
+			manifests = append(manifests, Manifest{Name: addon.name, Source: addon.Spec.Source})
+		case addon.Status.State != stateRemoved:
 			err = errors.Join(err, a.retireAddon(ctx, c, addon))
 		}
 	}
-	return errors.Join(err, listErr)
+	return errors.Join(a.Sync(ctx, manifests...), err)
 }
 
 // Applied returns the objects of those kinds that g has applied, as they are now.
