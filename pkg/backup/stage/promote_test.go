@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -293,7 +294,7 @@ func TestHubAndFleetOutliveTheirServer(t *testing.T) {
 	}
 	for _, text := range [][]byte{promoted.settings, restored} {
 		c, err := config.Parse("new", text)
-		if err != nil || c.Cairn.Hub.Port != 8443 || c.Cairn.Fleet != (config.Fleet{URL: "https://hub", Token: token}) {
+		if err != nil || c.Cairn.Hub.Port != 8443 || !reflect.DeepEqual(c.Cairn.Fleet, config.Fleet{URL: "https://hub", Token: token}) {
 			t.Errorf("the new server lacks the hub or the fleet: %v\n%s", err, text)
 		}
 	}

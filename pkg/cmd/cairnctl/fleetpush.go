@@ -68,9 +68,7 @@ func fleetPushCommand() *cobra.Command {
 		if err != nil {
 			return p, err
 		}
-		r, err := flags.await(push(cmd, flags.place(), files, fields, func(now time.Time) (bundle.Signed, error) {
-			return bundle.Sign(files, bundle.Head{Serial: now.Unix(), Prune: *prune}, signer)
-		}))
+		r, err := flags.await(push(flags, files, fields, signer, *prune))
 		p.Signer, p.Rollout = ssh.FingerprintSHA256(signer.PublicKey()), &r
 		return p, err
 	}, func(w io.Writer, p pushed) error {
@@ -87,7 +85,8 @@ func fleetPushCommand() *cobra.Command {
 }
 
 // push also names the files that the last bundle had and this one lacks.
-func push(cmd *cobra.Command, at fleet.Metadata, files bundle.Files, fields client.Fields, sign func(time.Time) (bundle.Signed, error)) (fleet.Rollout, error) {
+func push(flags *rolloutFlags, files bundle.Files, fields client.Fields, signer ssh.Signer, prune bool) (fleet.Rollout, error) {
+	cmd, at := flags.cmd, flags.place()
 	now := time.Now()
 	last, err := askHub(cmd, func(c client.Client, ctx context.Context) (bundle.Signed, error) {
 		if err := c.CheckClock(ctx, at.Namespace, now); err != nil {
@@ -98,13 +97,13 @@ func push(cmd *cobra.Command, at fleet.Metadata, files bundle.Files, fields clie
 	if err != nil {
 		return fleet.Rollout{}, err
 	}
-	signed, err := sign(now)
+	signed, err := bundle.Sign(files, bundle.Head{Serial: now.Unix(), Prune: prune}, signer)
 	if err != nil {
 		return fleet.Rollout{}, err
 	}
 	if dropped := last.Dropped(files); len(dropped) > 0 {
 		fate := "What they brought stays at the sites, unless you push with --prune."
-		if head, _ := signed.Head(); head.Prune { // it was made a moment ago
+		if prune {
 			fate = "What they brought is removed."
 		}
 		table.Printf(cmd.ErrOrStderr(), "The last bundle also had %s. %s\n", strings.Join(dropped, ", "), fate)

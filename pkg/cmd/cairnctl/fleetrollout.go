@@ -39,7 +39,9 @@ func fleetRolloutCommand() *cobra.Command {
 		fleetRolloutStartCommand(), fleetRolloutStatusCommand(),
 		rolloutChange("pause", "Take back the orders that have not begun", func(fleet.Rollout) client.Fields { return client.Fields{"pause": true} }),
 		resume,
-		rolloutChange("retry", "Have the sites that failed try again", func(r fleet.Rollout) client.Fields { return client.Fields{"attempt": r.Spec.Attempt + 1} }),
+		rolloutChange("retry", "Have the sites that failed try again", func(r fleet.Rollout) client.Fields {
+			return client.Fields{"attempt": r.Spec.Attempt + 1}
+		}),
 		fleetRolloutRemoveCommand())
 }
 
@@ -133,7 +135,9 @@ func fleetRolloutStartCommand() *cobra.Command {
 
 // namedRollout returns a command about the rollout that its argument names, and a function that asks the hub for that.
 func namedRollout(verb, short string) (*cobra.Command, func(args []string) (fleet.Rollout, error)) {
-	cmd := &cobra.Command{Use: verb + " NAME", Short: short, Example: "  cairnctl fleet rollout " + verb + " " + defaultRollout, Args: usage(cobra.ExactArgs(1))}
+	cmd := &cobra.Command{
+		Use: verb + " NAME", Short: short, Example: "  cairnctl fleet rollout " + verb + " " + defaultRollout, Args: usage(cobra.ExactArgs(1)),
+	}
 	namespace := cmd.Flags().StringP("namespace", "n", "", "the rollout's `NAMESPACE`, if two have its name")
 	return cmd, func(args []string) (fleet.Rollout, error) {
 		return askHub(cmd, func(c client.Client, ctx context.Context) (fleet.Rollout, error) {

@@ -97,7 +97,9 @@ func releaseEdition(ctx context.Context, api kubeclient.Client, e bundle.Edition
 		return errors.New("the Secret " + bundle.WholeSecret + " has another bundle")
 	}
 	for kind, o := range map[string]object{
-		"Role": {"rules": []object{{"apiGroups": []string{""}, "resources": []string{"secrets"}, "resourceNames": []string{bundle.AgentsSecret}, "verbs": []string{"get"}}}},
+		"Role": {"rules": []object{{
+			"apiGroups": []string{""}, "resources": []string{"secrets"}, "resourceNames": []string{bundle.AgentsSecret}, "verbs": []string{"get"},
+		}}},
 		"RoleBinding": {
 			"roleRef":  object{"apiGroup": rbacGroup, "kind": "Role", "name": bundle.AgentsSecret},
 			"subjects": []object{{"apiGroup": rbacGroup, "kind": "Group", "name": "system:nodes"}},
