@@ -36,7 +36,7 @@ func testCommand() *cobra.Command {
 		Use:   "test [gate|long|release]",
 		Short: "Run the tests: what each change must pass, or one of the two longer sets",
 		Long:  testHelp,
-		Example: "  ./build.sh test\n  ./build.sh test --lane unit\n  ./build.sh test long --shard 3/26\n  ./build.sh test release --list\n" +
+		Example: "  ./build.sh test\n  ./build.sh test --lane unit\n  ./build.sh test long --shard 3/27\n  ./build.sh test release --list\n" +
 			"  ./build.sh test --run TestNativeMembers",
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
