@@ -125,7 +125,7 @@ type benchClusterOptions struct {
 func benchClusterCommand() *cobra.Command {
 	var o benchClusterOptions
 	cmd := &cobra.Command{
-		Use:   "cluster [size|vm|kernels|shop|addons|single|cuts|cluster|offline|ingress]...",
+		Use:   "cluster [size|vm|kernels|shop|addons|commands|data|single|cuts|cluster|offline|ingress|traffic]...",
 		Short: "Measure machines and clusters beside vanilla Kubernetes: three hours (needs root)",
 		Long: "Measure machines and clusters beside vanilla Kubernetes of the same version, from the same modules: etcd, containerd\n" +
 			"and Kubernetes' own programs with kubeadm's flags. Both run as machines in namespaces of this one. Power-on to Ready,\n" +
@@ -135,11 +135,14 @@ func benchClusterCommand() *cobra.Command {
 			"  kernels    that server's start and memory beside one with --kernel small, which takes half an hour to compile\n" +
 			"  shop       a server with 2 GiB in QEMU, with CRDs like those of cert-manager, Flux and Prometheus, and 20 pods\n" +
 			"  addons     the memory of each add-on\n" +
+			"  commands   cairnctl status, support and --node, with few objects and with ten times as many\n" +
+			"  data       backup, restore and the import of an image, up to 2 GB\n" +
 			"  single     a single server beside vanilla\n" +
 			"  cuts       from power-on after a cut to an application's first answer, with one server and with three\n" +
 			"  cluster    three servers and an agent beside vanilla\n" +
 			"  offline    from power-on of two tills whose only server is destroyed to their first sale\n" +
-			"  ingress    from the death of one of three servers, with Traefik, to steady answers of an Ingress (needs micromamba or traefik)",
+			"  ingress    from the death of one of three servers, with Traefik, to steady answers of an Ingress (needs micromamba or traefik)\n" +
+			"  traffic    connections and bytes a second through a load balancer and between machines, and DNS, beside vanilla",
 		Example:   "  ./build.sh bench cluster\n  ./build.sh bench cluster --quick\n  ./build.sh bench cluster size vm --idle 1h",
 		Args:      cobra.OnlyValidArgs,
 		ValidArgs: clusterbench.Parts,

@@ -48,7 +48,7 @@ func (k *cairn) powerOn(ctx context.Context, m *machine) (*power, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &power{pid: n.PID(), console: n.Console(), done: n.Done(), kill: n.Kill}, nil
+	return &power{pid: n.PID(), console: n.Console(), done: n.Done(), kill: n.Kill, run: n.Run}, nil
 }
 
 func (k *cairn) cloudConfig(m *machine) string {

@@ -96,6 +96,17 @@ func (c *cluster) form(ctx context.Context) error {
 	return all
 }
 
+// open forms the cluster, connects its pods, and returns its owner, who has the programs of tree.
+func (c *cluster) open(ctx context.Context, tree string) (owner, error) {
+	if err := c.form(ctx); err != nil {
+		return owner{}, err
+	}
+	if err := c.kind.routePods(ctx, c); err != nil {
+		return owner{}, err
+	}
+	return newOwner(tree, c.dir, c.machines[0].config)
+}
+
 // access makes m known how its API is reached.
 func (c *cluster) access(ctx context.Context, m *machine) error {
 	if m.role == server {

@@ -54,9 +54,7 @@ func (r *run) ingress(ctx context.Context) error {
 	return r.measureOutage(ctx, outage{
 		label: "ingress", figure: "one of three servers dies with Traefik: until the Ingress answers steadily",
 		roles: []role{server, server, server}, aim: ingressAim, limit: 10 * time.Minute, strike: killTraefik,
-		install: func(ctx context.Context, m *machine) error {
-			return copyAll(ctx, archive, filepath.Join(m.tree(), bakedImages, filepath.Base(archive)))
-		},
+		install: func(ctx context.Context, m *machine) error { return m.bake(ctx, archive) },
 		open: func(ctx context.Context, c *cluster, o owner) error {
 			manifest := fmt.Sprintf(application, r.Built.HelloTag, "") + shopIngress
 			if _, lacksTraefik := c.kind.(*vanilla); lacksTraefik {

@@ -63,6 +63,7 @@ type power struct {
 	console *runner.Console
 	done    <-chan struct{} // closed when it has ended
 	kill    func() error
+	run     func(ctx context.Context, line string) (string, error) // nil on vanilla
 }
 
 // machine is a node in namespaces.
@@ -104,6 +105,11 @@ func (m *machine) install(ctx context.Context, built string) error {
 		}
 	}
 	return nil
+}
+
+// bake adds an archive of container images to the machine's tree.
+func (m *machine) bake(ctx context.Context, archive string) error {
+	return copyAll(ctx, archive, filepath.Join(m.tree(), bakedImages, filepath.Base(archive)))
 }
 
 // copyAll copies a file or a whole tree with owners and modes.

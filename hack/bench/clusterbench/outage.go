@@ -67,13 +67,7 @@ func (r *run) suffer(ctx context.Context, k kind, o outage) (took time.Duration,
 			return 0, err
 		}
 	}
-	if err := c.form(ctx); err != nil {
-		return 0, err
-	}
-	if err := k.routePods(ctx, c); err != nil {
-		return 0, err
-	}
-	owner, err := newOwner(r.Built.Tree, c.dir, c.machines[0].config)
+	owner, err := c.open(ctx, r.Built.Tree)
 	if err != nil {
 		return 0, err
 	}

@@ -30,11 +30,14 @@ type Plan struct {
 }
 
 // Parts are what can be measured: the image's size, a server in QEMU, that server beside one with the small kernel, a
-// shop's server, the memory of each add-on, and beside vanilla Kubernetes a single server, power cuts, a cluster, and two outages.
-var Parts = []string{"size", "vm", "kernels", "shop", "addons", "single", "cuts", "cluster", "offline", "ingress"}
+// shop's server, the memory of each add-on, the operator's commands and large data; and beside vanilla Kubernetes a single server,
+// power cuts, a cluster, two outages, and traffic.
+var Parts = []string{"size", "vm", "kernels", "shop", "addons", "commands", "data", "single", "cuts", "cluster", "offline", "ingress", "traffic"}
 
 // NeedsPeer reports whether vanilla Kubernetes takes part.
-func (p Plan) NeedsPeer() bool { return p.has("single", "cuts", "cluster", "offline", "ingress") }
+func (p Plan) NeedsPeer() bool {
+	return p.has("single", "cuts", "cluster", "offline", "ingress", "traffic")
+}
 
 // has reports whether the plan has one of the parts.
 func (p Plan) has(parts ...string) bool {
@@ -115,7 +118,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	finish := bench.Begin(ctx, peer)
 	parts := map[string]func(context.Context) error{
 		"size": r.sizes, "vm": r.wholeMachine, "kernels": r.kernels, "addons": r.addonMemory, "single": r.single, "cluster": r.three,
-		"shop": r.shop, "cuts": r.cuts, "offline": r.offline, "ingress": r.ingress,
+		"shop": r.shop, "cuts": r.cuts, "offline": r.offline, "ingress": r.ingress, "traffic": r.traffic, "commands": r.commands, "data": r.data,
 	}
 	for _, name := range o.Plan.Parts {
 		if err := r.part(ctx, name, parts[name]); err != nil {
