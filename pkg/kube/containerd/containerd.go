@@ -25,14 +25,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
-	"github.com/cairn-os/cairn/pkg/linux/retry"
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
 // importGrace is how long the import of images may delay readiness. The import continues after that.
 const importGrace = 20 * time.Second
 
-// importInterval is how often the directories are looked at again, for archives that came, and images that somebody removed.
+// importInterval is how often the directories are looked at without a change, for images that somebody removed, and room that has come free.
 const importInterval = time.Minute
 
 // Options say where containerd's files are.
@@ -154,9 +153,7 @@ func (o Options) serveReady(ctx context.Context, log *slog.Logger, ready func() 
 		return
 	}
 	importer.Quiet = 5 * time.Second
-	for retry.Pause(ctx, importInterval) == nil {
-		last = o.importImages(ctx, importer, last)
-	}
+	importer.Follow(ctx, importInterval, func() { last = o.importImages(ctx, importer, last) })
 }
 
 // importImages puts the bad files on the board, and returns them. The console gets those that are not among the last ones. The node works
