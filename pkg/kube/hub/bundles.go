@@ -55,6 +55,7 @@ func (h *Hub) followBundles(ctx context.Context, running *sync.WaitGroup) error 
 		return err
 	}
 	return follow(ctx, h, running, informer, func(b *storedBundle, deleted bool) {
+		h.reconsider()
 		id := objectID{b.Namespace, b.Name}
 		if before := h.bundles[id]; deleted {
 			delete(h.bundles, id)

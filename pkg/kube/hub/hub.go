@@ -48,6 +48,7 @@ type Options struct {
 type times struct {
 	settle time.Duration // after the start, in which sites have time to come back
 	grace  time.Duration // for a lost link, which comes back within a minute
+	review time.Duration // between two decisions while nothing changes
 	tick   time.Duration // between two looks at what has run out
 }
 
@@ -82,7 +83,8 @@ type state struct {
 	tokens     map[string]storedToken // by ID
 	rollouts   map[types.UID]*rollout
 	bundles    map[objectID]*storedBundle
-	ordering   bool // a site may have an order or a turn
+	ordering   bool      // a site may have an order or a turn
+	decided    time.Time // when; zero after a change that may decide otherwise
 	queue      workqueue.TypedRateLimitingInterface[objectID]
 	unwritten  map[objectID]error // why the last write of a status failed
 }
@@ -94,7 +96,8 @@ func New(o Options) (*Hub, error) {
 		return nil, fmt.Errorf("the hub's certificate: %w", err)
 	}
 	h := &Hub{
-		pin: o.Key.Fingerprint(), log: o.Log, board: o.Problems, times: times{settle: 5 * time.Minute, grace: 90 * time.Second, tick: 5 * time.Second},
+		pin: o.Key.Fingerprint(), log: o.Log, board: o.Problems,
+		times:     times{settle: 5 * time.Minute, grace: 90 * time.Second, review: time.Minute, tick: 5 * time.Second},
 		transfers: make(chan struct{}, maxTransfers),
 		tls: &tls.Config{
 			Certificates: []tls.Certificate{certificate}, MinVersion: tls.VersionTLS13, NextProtos: []string{"http/1.1"},

@@ -35,6 +35,7 @@ func (h *Hub) followRollouts(ctx context.Context, running *sync.WaitGroup) error
 	informer := dynamicinformer.NewFilteredDynamicInformer(h.objects, rolloutResource, metav1.NamespaceAll, 0, nil, nil).Informer()
 	return follow(ctx, h, running, informer, func(u *unstructured.Unstructured, deleted bool) {
 		before := h.rollouts[u.GetUID()]
+		h.reconsider()
 		// One that is deleted and made anew between two looks of the informer arrives as a change.
 		for uid, r := range h.rollouts {
 			if r.Metadata.Namespace == u.GetNamespace() && r.Metadata.Name == u.GetName() {
@@ -73,14 +74,27 @@ func (h *Hub) steer(ctx context.Context) {
 	}
 }
 
-// decide gives the sites their orders. It returns the Rollouts whose stored status is outdated.
+// reconsider makes the next tick decide. Deciding at each would make so much garbage that a large hub needs twice the memory.
+func (h *Hub) reconsider() { h.decided = time.Time{} }
+
+// decide gives the sites their orders if that is due. It returns the Rollouts whose stored status is outdated.
 func (h *Hub) decide(now time.Time) map[types.UID]fleet.Rollout {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(h.rollouts) == 0 && !h.ordering {
-		return nil
+	if (len(h.rollouts) > 0 || h.ordering) && now.Sub(h.decided) >= h.times.review {
+		h.ordering, h.decided = len(h.rollouts) > 0, now
+		h.giveOrders(now)
 	}
-	h.ordering = len(h.rollouts) > 0
+	outdated := map[types.UID]fleet.Rollout{}
+	for uid, r := range h.rollouts {
+		if !sameJSON(r.Status, r.stored) {
+			outdated[uid] = r.Rollout
+		}
+	}
+	return outdated
+}
+
+func (h *Hub) giveOrders(now time.Time) {
 	var rollouts []*fleet.Rollout
 	for _, r := range h.rollouts {
 		rollouts = append(rollouts, &r.Rollout)
@@ -102,15 +116,9 @@ func (h *Hub) decide(now time.Time) map[types.UID]fleet.Rollout {
 		if !slices.EqualFunc(s.status.Turns, seen[i].Turns, func(a, b fleet.Turn) bool { return reflect.DeepEqual(&a, &b) }) {
 			s.status.Turns = seen[i].Turns
 			h.enqueue(s)
+			h.reconsider() // a new turn may end its wave
 		}
 	}
-	outdated := map[types.UID]fleet.Rollout{}
-	for uid, r := range h.rollouts {
-		if !sameJSON(r.Status, r.stored) {
-			outdated[uid] = r.Rollout
-		}
-	}
-	return outdated
 }
 
 // visibleRollouts returns the Rollouts that the caller may list, by name.

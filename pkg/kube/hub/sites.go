@@ -184,6 +184,7 @@ func (h *Hub) observe(o *storedSite, deleted bool) {
 	relabeled := !maps.Equal(s.stored.Labels, o.Labels)
 	if s.stored = o; relabeled {
 		s.links.wake()
+		h.reconsider()
 	}
 	h.enqueue(s)
 }
@@ -197,6 +198,7 @@ func (h *Hub) add(o *storedSite) *site {
 		arrivals: rate.NewLimiter(rate.Every(5*time.Second), 3*maxLinks), writes: rate.NewLimiter(rate.Every(writeInterval), writeBurst),
 	}
 	h.sites[s.id] = s
+	h.reconsider()
 	if s.refused {
 		s.status.Problem = problem.SiteConflict
 		s.status.Problems = []fleet.Problem{{Problem: problem.SiteConflict.New("", "another Site had this name or this key first, so the hub ignores this one")}}
@@ -221,6 +223,7 @@ func (h *Hub) add(o *storedSite) *site {
 }
 
 func (h *Hub) remove(s *site) {
+	h.reconsider()
 	delete(h.sites, s.id)
 	delete(h.unwritten, s.id)
 	if !s.refused {

@@ -94,9 +94,10 @@ func (s *site) reporters() []string {
 
 // refresh makes the status of s what its reports say.
 func (h *Hub) refresh(s *site, now time.Time) {
+	before := s.status
 	switch {
 	case len(s.reports) > 0:
-		since, before := s.status.Since, s.status
+		since := s.status.Since
 		if !online(s.status.State) {
 			since = cleanTime(now)
 		}
@@ -104,6 +105,9 @@ func (h *Hub) refresh(s *site, now time.Time) {
 		s.status.Key, s.status.Since, s.status.Admission, s.status.Turns = s.stored.key, since, before.Admission, before.Turns
 	case h.isOffline(s, now):
 		s.status.State, s.status.Since = fleet.Offline, cleanTime(cmp.Or(s.lost, h.began))
+	}
+	if s.status.State != before.State || s.status.Answers != before.Answers || s.status.State == fleet.Unhealthy {
+		h.reconsider()
 	}
 	s.status.Agents = s.agentsReport(roomFor(len(h.sites)) / 2)
 	h.enqueue(s)
