@@ -87,7 +87,7 @@ func TestBrowser(t *testing.T) {
 		width, height      int
 	}{
 		{"empty", "", "light", Page{User: "nora", Now: now}, 1200, 700}, {"healthy", "", "light", healthy(200), 1200, 900},
-		{"trouble", "", "light", troubled(200), 1200, 970}, {"site", "shop-0042", "light", waiting, 1200, 1000},
+		{"trouble", "", "light", troubled(200), 1200, 895}, {"site", "shop-0042", "light", waiting, 1200, 1000},
 		{"offline", "shop-0150", "dark", waiting, 1200, 1000}, {"narrow", "", "dark", waiting, 390, 2200},
 		{"narrow-site", "shop-0042", "light", waiting, 390, 1800},
 	} {
