@@ -43,7 +43,7 @@ func TestNativeWaves(t *testing.T) {
 	shows(t, hub, "kubectl get --raw /apis/hub.cairn-os.io/v1/page", `(?s)Rollouts.*Stopped.*0/3 done, 1 failed`)
 	shows(t, hub, "kubectl get site quay market --no-headers", `(?s)quay +Healthy .*`+first+`.*market +Healthy .*`+first)
 
-	answers(t, hub, "cairnctl fleet rollout start 0.4.0", `wave 1 of 2 is running`)
+	answers(t, hub, "cairnctl fleet rollout start 0.4.0 --wave shop=quay --soak 0s", `wave 1 of 2 is running`)
 	shows(t, hub, "kubectl get rollouts -A", `1/3 done.*wave 2 of 2`)
 	shows(t, hub, "kubectl get rollouts -A", `Done +2/3 done, 1 offline`)
 	answers(t, hub, "kubectl -n kube-system wait --for=condition=Ready rollout/release", `condition met`)
@@ -52,7 +52,7 @@ func TestNativeWaves(t *testing.T) {
 	shows(t, hub, "cairnctl fleet rollout status release --wait", `3/3 done`)
 	shows(t, hub, "cairnctl fleet status", `(?s)^3 sites: 3 healthy.*Versions +0\.4\.0 \(3\)`)
 
-	answers(t, hub, "cairnctl fleet rollout start "+built.Release.Version, `Rollout release`)
+	answers(t, hub, "cairnctl fleet rollout start --wave shop=quay "+built.Release.Version, `Rollout release`)
 	showsError(t, hub, "cairnctl fleet rollout status release", `quay +refused +it runs the newer release 0\.4\.0`)
 	answers(t, hub, "cairnctl fleet rollout remove release", `is removed`)
 	shows(t, f.at("market"), "kubectl get upgrades 2>&1", `No resources found`)
