@@ -195,7 +195,7 @@ data:
   up.server: ".:5354 {\n bind 127.0.0.1\n loop\n hosts {\n 192.0.2.9 printer.example\n }\n}"`)
 	resolves("printer.example.", `192\.0\.2\.9`)
 	shows(t, s.server, "kubectl -n kube-system events --for configmap/coredns-custom", `bad\.override is left out.*frowrad`)
-	shows(t, s.agent, "netstat -lun | awk '/:5354/ {print $4}' | sort | xargs", `^10\.43\.0\.10:5354 127\.0\.0\.1:5354 fd43::a:5354$`)
+	shows(t, s.agent, "netstat -lun | awk '/:5354 / {print $4}' | sort | xargs", `^10\.43\.0\.10:5354 127\.0\.0\.1:5354 fd43::a:5354$`)
 }
 
 func (s *addonShop) testLoadBalancer(t *testing.T) {
