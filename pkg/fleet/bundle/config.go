@@ -52,7 +52,8 @@ func checkConfig(name, text string) error {
 	if problems, ok := errors.AsType[config.Problems](err); ok {
 		err = nil
 		if problems = slices.DeleteFunc(problems, func(p config.Problem) bool {
-			return p.Line > 0 && p.Line <= len(lines) && strings.Contains(lines[p.Line-1], sample) && !strings.Contains(p.Message, "unknown key")
+			hasSample := p.Line > 0 && p.Line <= len(lines) && strings.Contains(lines[p.Line-1], sample)
+			return hasSample && !strings.Contains(p.Message, "unknown key")
 		}); len(problems) > 0 {
 			err = problems
 		}

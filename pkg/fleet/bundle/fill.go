@@ -123,7 +123,8 @@ func (f *filler) walk(n *yaml.Node, inKey bool) {
 			f.err = fmt.Errorf("%s:%d: %w", f.name, n.Line, err)
 		}
 	}
-	if inKey || n.Kind != yaml.ScalarNode || n.Tag != "!!str" || f.words.MatchString(n.Anchor) {
+	isText := n.Kind == yaml.ScalarNode && n.Tag == "!!str"
+	if inKey || !isText || f.words.MatchString(n.Anchor) {
 		fail(errors.New("a template fills only a text value, and no key"))
 	}
 	n.Value = f.words.ReplaceAllStringFunc(n.Value, func(word string) string {

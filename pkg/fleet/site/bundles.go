@@ -55,7 +55,7 @@ func bundlesRefused(f config.Fleet) string {
 
 // ServeHTTP answers fleet.BundlePath. It asks for the parts only of a bundle that it would take, and lacks.
 func (b *Bundles) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	o := offer{name: cut(r.URL.Query().Get(fleet.BundleParameter), maxTarget)}
+	o := offer{name: fleet.Cut(r.URL.Query().Get(fleet.BundleParameter), maxTarget)}
 	if json.NewDecoder(http.MaxBytesReader(w, r.Body, bundle.MaxJSON)).Decode(&o.Signed) != nil {
 		http.Error(w, "that is no bundle", http.StatusBadRequest)
 		return
@@ -137,7 +137,7 @@ func valuesOf(s fleet.Standing, h bundle.Head) bundle.Values {
 	v := bundle.Values{Site: s.Name, Labels: map[string]string{}}
 	for _, key := range h.Labels {
 		if value, ok := s.Labels[key]; ok {
-			v.Labels[key] = cut(value, 2*maxTarget) // too long for a label, so that it is refused
+			v.Labels[key] = fleet.Cut(value, 2*maxTarget) // too long for a label, so that it is refused
 		}
 	}
 	return v

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/config"
@@ -95,16 +94,16 @@ func inTurn(all []fleet.Problem) (problems []fleet.Problem) {
 }
 
 func tidyProblem(p fleet.Problem) fleet.Problem {
-	p.Machine, p.Object, p.Since = cut(p.Machine, maxName), cut(p.Object, maxText), tidyTime(p.Since)
-	p.Text, p.Remedy = cut(p.Text, maxText), cut(p.Remedy, maxText)
+	p.Machine, p.Object, p.Since = fleet.Cut(p.Machine, maxName), fleet.Cut(p.Object, maxText), tidyTime(p.Since)
+	p.Text, p.Remedy = fleet.Cut(p.Text, maxText), fleet.Cut(p.Remedy, maxText)
 	return p
 }
 
 func tidyMachine(m fleet.Machine) fleet.Machine {
 	for _, word := range []*string{&m.Role, &m.Version, &m.Architecture, &m.Address, &m.Model, &m.Serial} {
-		*word = cut(*word, maxWord)
+		*word = fleet.Cut(*word, maxWord)
 	}
-	m.Name, m.LastFailure, m.LastBackup = cut(m.Name, maxName), cut(m.LastFailure, maxText), tidyTime(m.LastBackup)
+	m.Name, m.LastFailure, m.LastBackup = fleet.Cut(m.Name, maxName), fleet.Cut(m.LastFailure, maxText), tidyTime(m.LastBackup)
 	m.MemoryBytes, m.DiskBytes, m.DiskUsedPercent = max(m.MemoryBytes, 0), max(m.DiskBytes, 0), min(max(m.DiskUsedPercent, 0), 100)
 	return m
 }
@@ -115,13 +114,4 @@ func tidyTime(t time.Time) time.Time {
 		return time.Time{}
 	}
 	return t
-}
-
-// cut returns text as one printable line of at most that many bytes.
-func cut(text string, most int) string {
-	const more = "..."
-	if text = problem.Printable(text); len(text) > most {
-		return strings.ToValidUTF8(text[:most-len(more)], "") + more
-	}
-	return text
 }

@@ -81,7 +81,7 @@ func (o *orders) answers() (_ fleet.Answers, changed <-chan struct{}) {
 }
 
 func (o *orders) answer(p part, progress fleet.Progress) {
-	progress.Target, progress.Message = cut(progress.Target, maxTarget), cut(progress.Message, maxProgress)
+	progress.Target, progress.Message = fleet.Cut(progress.Target, maxTarget), fleet.Cut(progress.Message, maxProgress)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if progress.Phase != p.answer.Phase || progress.Target != p.answer.Target {

@@ -78,7 +78,7 @@ func New(o Options) (*Site, error) {
 	}
 	s := &Site{Mux: http.NewServeMux(), hub: status.Hub{URL: o.URL, State: status.HubConnecting}}
 	greeting := fleet.Hello{
-		Oldest: fleet.OldestProtocol, Newest: fleet.NewestProtocol, Node: cmp.Or(o.Node, "server"), Serial: cut(o.Serial, maxWord), Version: o.Version,
+		Oldest: fleet.OldestProtocol, Newest: fleet.NewestProtocol, Node: cmp.Or(o.Node, "server"), Serial: fleet.Cut(o.Serial, maxWord), Version: o.Version,
 	}
 	var certificate tls.Certificate
 	if o.Agent != nil {
@@ -152,7 +152,7 @@ func (s *Site) observe(err error) {
 	case errors.Is(err, context.DeadlineExceeded):
 		s.hub.State, s.hub.Error = status.HubUnreachable, "it does not answer"
 	default:
-		s.hub.State, s.hub.Error = status.HubUnreachable, cut(err.Error(), maxText)
+		s.hub.State, s.hub.Error = status.HubUnreachable, fleet.Cut(err.Error(), maxText)
 	}
 }
 

@@ -53,7 +53,8 @@ func (u *upgradeObject) node(is func(upgradeNode) bool) *upgradeNode {
 // begun reports whether a machine restarts into the Upgrade's version, or a server has done so.
 func (u *upgradeObject) begun() bool {
 	serverDone := u.node(func(n upgradeNode) bool { return n.Role == config.RoleServer && n.Phase == "Done" }) != nil
-	return u.Status.Version == u.Spec.Version && (u.Status.Phase == "Restarting" || u.Status.Phase == "Failed" || serverDone)
+	tried := u.Status.Phase == "Restarting" || u.Status.Phase == "Failed"
+	return u.Status.Version == u.Spec.Version && (tried || serverDone)
 }
 
 // progress tells the status of the Upgrade. Some till is always off, and gets the version when it is back; so that counts as done.

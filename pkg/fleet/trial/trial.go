@@ -21,7 +21,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/boot/apply"
@@ -41,6 +40,7 @@ const (
 	// length is the time after which init takes the config back. settle is how long the machine must work with it.
 	length, settle = 5 * time.Minute, 30 * time.Second
 	maxTries       = 3
+	maxMessage     = 512 // bytes
 	// The machine looks for a new edition after each idlePause, and at a trial after each eagerPause.
 	idlePause, eagerPause = 20 * time.Second, 5 * time.Second
 	stepLimit             = 3 * time.Minute
@@ -127,9 +127,7 @@ func (m *Machine) tell(ctx context.Context, r record, now time.Time) error {
 
 // note stores r with a phase and a message, unless it has them.
 func (m *Machine) note(r *record, phase fleet.Phase, message string) error {
-	if r.Phase, r.Message = phase, problem.Printable(message); len(r.Message) > 512 {
-		r.Message = strings.ToValidUTF8(r.Message[:512], "")
-	}
+	r.Phase, r.Message = phase, fleet.Cut(message, maxMessage)
 	data, _ := json.Marshal(r) // it has only texts and numbers
 	if before, _ := os.ReadFile(m.path(recordFile)); bytes.Equal(before, data) {
 		return nil

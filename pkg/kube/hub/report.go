@@ -18,14 +18,8 @@ const (
 	maxCount                  = 1 << 20
 )
 
-// clean returns text as one printable line of at most limit bytes.
-func clean(text string, limit int) string {
-	text = problem.Printable(strings.ToValidUTF8(text, " "))
-	if len(text) > limit {
-		text = strings.ToValidUTF8(text[:limit-len("...")], "") + "..."
-	}
-	return text
-}
+// clean is fleet.Cut for bytes that may be no text.
+func clean(text string, limit int) string { return fleet.Cut(strings.ToValidUTF8(text, " "), limit) }
 
 // cleanTime returns t in whole seconds, or zero if no clock could mean it.
 func cleanTime(t time.Time) time.Time {

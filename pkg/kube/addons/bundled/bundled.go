@@ -61,8 +61,7 @@ func (c *Controller) Run(ctx context.Context) error {
 	}
 	for pause := idlePause; changed.Wait(ctx, pause); {
 		pause = idlePause
-		for _, o := range informer.GetStore().List() {
-			secret, _ := o.(*corev1.Secret) // it has no others
+		for _, secret := range changes.List[corev1.Secret](informer) {
 			switch phase, err := c.pass(ctx, secret, time.Now()); {
 			case err != nil:
 				c.Log.Warn("the bundle's manifests are not followed; trying again", "error", err)
