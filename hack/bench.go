@@ -125,7 +125,7 @@ type benchClusterOptions struct {
 func benchClusterCommand() *cobra.Command {
 	var o benchClusterOptions
 	cmd := &cobra.Command{
-		Use:   "cluster [size|vm|kernels|shop|addons|commands|data|single|cuts|cluster|offline|ingress|traffic]...",
+		Use:   "cluster [size|vm|kernels|shop|addons|commands|data|rounds|single|pods|cuts|cluster|offline|ingress|traffic]...",
 		Short: "Measure machines and clusters beside vanilla Kubernetes: three hours (needs root)",
 		Long: "Measure machines and clusters beside vanilla Kubernetes of the same version, from the same modules: etcd, containerd\n" +
 			"and Kubernetes' own programs with kubeadm's flags. Both run as machines in namespaces of this one. Power-on to Ready,\n" +
@@ -137,7 +137,9 @@ func benchClusterCommand() *cobra.Command {
 			"  addons     the memory of each add-on\n" +
 			"  commands   cairnctl status, support and --node, with few objects and with ten times as many\n" +
 			"  data       backup, restore and the import of an image, up to 2 GB\n" +
-			"  single     a single server beside vanilla\n" +
+			"  rounds     a server's memory after ten rounds of pods that come and go\n" +
+			"  single     the starts of a single server, and what it uses when it is idle, beside vanilla\n" +
+			"  pods       pods that start and go, what a server with 50 uses at rest, and its API, beside vanilla\n" +
 			"  cuts       from power-on after a cut to an application's first answer, with one server and with three\n" +
 			"  cluster    three servers and an agent beside vanilla\n" +
 			"  offline    from power-on of two tills whose only server is destroyed to their first sale\n" +

@@ -51,7 +51,7 @@ func (r *run) answers(ctx context.Context, servers int, first byte) (err error) 
 		return err
 	}
 	name := fmt.Sprintf("start again, servers: %d: power-on to an answer through a load balancer", servers)
-	r.addSeconds(name, bench.AtMostPeer(restartGoal), bench.Median(took[0]), bench.Median(took[1]))
+	r.addSeconds(name, bench.AtMostPeer(answerGoal), bench.Median(took[0]), bench.Median(took[1]))
 	return nil
 }
 

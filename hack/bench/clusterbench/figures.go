@@ -33,6 +33,7 @@ func jobs() []job {
 		{"control plane", []string{"control"}, []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"}},
 		{"node", []string{"node"}, []string{"kubelet", "kube-proxy"}},
 		{"containerd", []string{"containerd"}, []string{"containerd"}},
+		{"shims", []string{shims}, []string{shims}},
 		{"DNS", []string{"dns"}, nil},
 		{"init and machine daemon", []string{"init", "cairnd"}, nil},
 	}
@@ -50,17 +51,19 @@ func (a account) of(names []string) (sum usage, ok bool) {
 // idleFigures are those of a role: in sum, and by job.
 func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 	label := "idle " + role.name + ": "
-	var memory, processor, written bench.Budget
+	var memory, anonymous, processor, written bench.Budget
 	switch {
 	case role.role == agent:
 		memory = bench.AtMost(agentMiB)
 	case role.name == singleServer:
 		memory, processor, written = bench.AtMostPeer(memoryGoal), bench.AtMostPeer(processorGoal), bench.AtMost(writtenMB)
+	case role.name == serverWithPods: // what is in use holds the pods themselves, which are the same on both
+		anonymous, processor = bench.AtMostPeer(memoryGoal), bench.AtMostPeer(processorGoal)
 	}
 	r.add(label+"in use", "MiB", memory, mebibytes(used[0].inUse), mebibytes(used[1].inUse))
 	both := pair[account]{used[0].account, used[1].account}
 	sum := pair[usage]{both[0].total(), both[1].total()}
-	r.memoryFigures(label+"all", sum, hours, processor)
+	r.memoryFigures(label+"all", sum, hours, anonymous, processor)
 	perDay := func(u usage) float64 { return 24 * megabytes(u.written) / hours }
 	r.add(label+"written per day", "MB", written, perDay(sum[0]), perDay(sum[1]))
 	if etcd, ok := both[1].of([]string{"etcd"}); ok && role.name == singleServer {
@@ -70,7 +73,7 @@ func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 		a, ours := both[0].of(j.cairn)
 		b, theirs := both[1].of(j.vanilla)
 		if ours {
-			r.memoryFigures(label+j.name, pair[usage]{a, b}, hours, bench.Budget{})
+			r.memoryFigures(label+j.name, pair[usage]{a, b}, hours, bench.Budget{}, bench.Budget{})
 		} else if theirs {
 			r.notes = append(r.notes, fmt.Sprintf("%sno process of Cairn for %s", label, j.name))
 		}
@@ -82,7 +85,7 @@ func (r *run) idleFigures(role roleName, used pair[idled], hours float64) {
 
 // memoryFigures tell also of processor time. A peer that uses nothing at all
 // has no such process.
-func (r *run) memoryFigures(label string, used pair[usage], hours float64, processor bench.Budget) {
+func (r *run) memoryFigures(label string, used pair[usage], hours float64, anonymous, processor bench.Budget) {
 	cairn, peer := used[0], used[1]
 	beside := func(value float64) float64 {
 		if peer.count == 0 {
@@ -90,7 +93,7 @@ func (r *run) memoryFigures(label string, used pair[usage], hours float64, proce
 		}
 		return value
 	}
-	r.add(label+", anonymous", "MiB", bench.Budget{}, mebibytes(cairn.anonymous), beside(mebibytes(peer.anonymous)))
+	r.add(label+", anonymous", "MiB", anonymous, mebibytes(cairn.anonymous), beside(mebibytes(peer.anonymous)))
 	r.add(label+", PSS", "MiB", bench.Budget{}, mebibytes(cairn.pss), beside(mebibytes(peer.pss)))
 	r.add(label+", processor time per hour", "s", processor, cairn.cpu.Seconds()/hours, beside(peer.cpu.Seconds()/hours))
 }
@@ -113,11 +116,11 @@ func (r *run) loadFigures(l pair[loaded]) {
 	}
 	cairn, peer := median(func(l loaded) []time.Duration { return l.start })
 	r.addSeconds(label+"created to all Ready", bench.Budget{}, cairn, peer)
-	r.add(label+"started per minute", "1/min", bench.AtLeastPeer(rateGoal), float64(n)/cairn.Minutes(), float64(n)/peer.Minutes())
+	r.add(label+"started per minute", "1/min", bench.AtLeastPeer(podsGoal), float64(n)/cairn.Minutes(), float64(n)/peer.Minutes())
 	cairn, peer = median(func(l loaded) []time.Duration { return l.cpu })
 	r.addSeconds(label+"processor time of the machine while they start", bench.Budget{}, cairn, peer)
 	cairn, peer = median(func(l loaded) []time.Duration { return l.gone })
-	r.addSeconds(label+"deleted to all gone", bench.Budget{}, cairn, peer)
+	r.addSeconds(label+"deleted to all gone", bench.AtMostPeer(goneGoal), cairn, peer)
 	perPod := func(a account) float64 { return megabytes(a[shims].plus(a[pauses]).anonymous) / float64(n) }
 	r.add(label+"shim and pause of each, anonymous", "MB", bench.AtMost(perPodMB), perPod(l[0].account), perPod(l[1].account))
 	sum := pair[usage]{l[0].account.total(), l[1].account.total()}

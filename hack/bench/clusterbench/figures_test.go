@@ -47,7 +47,7 @@ func TestIdleFigures(t *testing.T) {
 		cairn, peer float64
 		budget      string
 	}{
-		{"in use", 150, 300, "≤ 0.62x"},
+		{"in use", 150, 300, "≤ 0.5x"},
 		{"all, anonymous", 114, 230, ""},
 		{"all, PSS", 146, 361, ""},
 		{"all, processor time per hour", 8, 0, "≤ 0.5x"},

@@ -11,8 +11,11 @@ import (
 	"github.com/cairn-os/cairn/pkg/linux/retry"
 )
 
-// singleServer is a server that is a cluster alone, in figures.
-const singleServer = "single server"
+// A server that is a cluster alone, in figures.
+const (
+	singleServer   = "single server"
+	serverWithPods = "server with pods"
+)
 
 // roleName is a role and its name in figures.
 type roleName struct {
@@ -51,8 +54,13 @@ func (r *run) idle(ctx context.Context, both pair[*cluster], roles []roleName) e
 			return fmt.Errorf("%s: %w", c.kind.name(), err)
 		}
 	}
+	return r.watch(ctx, both, r.Plan.Rest, roles)
+}
+
+// watch leaves the clusters alone for rest, and then measures what their machines use.
+func (r *run) watch(ctx context.Context, both pair[*cluster], rest time.Duration, roles []roleName) error {
 	r.step.Update("idle: rest")
-	if err := retry.Pause(ctx, r.Plan.Rest); err != nil {
+	if err := retry.Pause(ctx, rest); err != nil {
 		return err
 	}
 	var before pair[map[*machine]account]

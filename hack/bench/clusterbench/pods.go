@@ -141,6 +141,9 @@ func (r *run) load(ctx context.Context, both pair[*cluster]) error {
 	if err != nil {
 		return err
 	}
+	if err := r.watch(ctx, both, r.Plan.Settle, []roleName{{server, serverWithPods}}); err != nil {
+		return err
+	}
 	err = r.turns(r.Plan.Rounds, "requests", both, func(i int, m *machine) error {
 		took, err := m.ask(ctx, r.Plan.Asked)
 		for kind := range took {

@@ -30,13 +30,15 @@ type Plan struct {
 }
 
 // Parts are what can be measured: the image's size, a server in QEMU, that server beside one with the small kernel, a
-// shop's server, the memory of each add-on, the operator's commands and large data; and beside vanilla Kubernetes a single server,
-// power cuts, a cluster, two outages, and traffic.
-var Parts = []string{"size", "vm", "kernels", "shop", "addons", "commands", "data", "single", "cuts", "cluster", "offline", "ingress", "traffic"}
+// shop's server, the memory of each add-on, the operator's commands, large data and rounds of pods; and beside vanilla Kubernetes a
+// single server, pods, power cuts, a cluster, two outages, and traffic.
+var Parts = []string{
+	"size", "vm", "kernels", "shop", "addons", "commands", "data", "rounds", "single", "pods", "cuts", "cluster", "offline", "ingress", "traffic",
+}
 
 // NeedsPeer reports whether vanilla Kubernetes takes part.
 func (p Plan) NeedsPeer() bool {
-	return p.has("single", "cuts", "cluster", "offline", "ingress", "traffic")
+	return p.has("single", "pods", "cuts", "cluster", "offline", "ingress", "traffic")
 }
 
 // has reports whether the plan has one of the parts.
@@ -48,7 +50,7 @@ func (p Plan) has(parts ...string) bool {
 var Full = Plan{Starts: 3, Settle: time.Minute, Rest: 10 * time.Minute, Idle: 3 * time.Minute, Pods: 50, Rounds: 3, Asked: 10 * time.Second, Parts: Parts}
 
 // Quick takes about three minutes.
-var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Rest: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"single"}}
+var Quick = Plan{Starts: 1, Settle: 5 * time.Second, Rest: 5 * time.Second, Idle: 15 * time.Second, Pods: 10, Rounds: 1, Asked: 3 * time.Second, Parts: []string{"single", "pods"}}
 
 // Budgets. The report marks the figures that miss theirs.
 const (
@@ -60,7 +62,7 @@ const (
 	addonsMiB      = 30
 	addonsMB       = 8
 	agentMiB       = 128 // a whole agent, idle
-	perPodMB       = 6   // a pod's shim and pause
+	perPodMB       = 1   // a pod's pause and its share of the shims
 	halfOfEtcd     = 0.5 // of what etcd writes
 	writtenMB      = 147 // by a single server in a day
 
@@ -70,10 +72,17 @@ const (
 	// These are shares of vanilla's figures.
 	firstStartGoal = 0.7
 	restartGoal    = 0.8
-	memoryGoal     = 0.62 // of an idle single server
-	processorGoal  = 0.5  // the same
-	rateGoal       = 1    // requests a second, and pods a minute
-	listGoal       = 1.2  // p99
+	answerGoal     = 0.5 // from power-on after a cut to an application's answer
+	memoryGoal     = 0.5 // of a single server at rest, with pods or without
+	processorGoal  = 0.5 // the same
+	rateGoal       = 1   // requests a second
+	podsGoal       = 1.3 // pods started a minute
+	goneGoal       = 1   // until deleted pods are gone
+	listGoal       = 1.2 // p99
+
+	// These are shares of a server's own memory before.
+	levelGoal = 1.05 // after all rounds of pods, of that after half of them
+	backGoal  = 1.25 // when the pods have gone, of that before the first
 )
 
 // PeerInit is the main that a vanilla machine starts with, for
@@ -119,6 +128,7 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	parts := map[string]func(context.Context) error{
 		"size": r.sizes, "vm": r.wholeMachine, "kernels": r.kernels, "addons": r.addonMemory, "single": r.single, "cluster": r.three,
 		"shop": r.shop, "cuts": r.cuts, "offline": r.offline, "ingress": r.ingress, "traffic": r.traffic, "commands": r.commands, "data": r.data,
+		"pods": r.pods, "rounds": r.rounds,
 	}
 	for _, name := range o.Plan.Parts {
 		if err := r.part(ctx, name, parts[name]); err != nil {
@@ -127,13 +137,14 @@ func Run(ctx context.Context, o Options) (report *bench.Report, err error) {
 	}
 	report = finish()
 	report.Figures, report.Notes = r.figures, r.notes
-	if !o.Plan.has("single", "cuts", "cluster") {
+	if !o.Plan.has("single", "pods", "cuts", "cluster") {
 		return report, nil
 	}
 	report.Notes = append(r.notes,
 		fmt.Sprintf("starts: median of %d, on an empty disk; \"again\" is after a power cut, with the disk kept; cold is without the disk cache", r.Plan.Starts),
 		fmt.Sprintf("pods: median of %d times; API: clients ask for %d times %s, with both systems and all pods on this machine", r.Plan.Rounds+1, r.Plan.Rounds, r.Plan.Asked),
 		fmt.Sprintf("idle: %s after kubectl apply, kubectl explain and helm install, for %s; processor time and written bytes are scaled from that", r.Plan.Rest, r.Plan.Idle),
+		fmt.Sprintf("idle with pods: %s after they have started, for %s", r.Plan.Settle, r.Plan.Idle),
 		"memory: anonymous and PSS are of smaps_rollup; the sums of a machine leave out pods, and vanilla's its service manager",
 		"in use: what the machine's cgroup is charged without disk cache, kernel memory and files in memory included; nearest to a real machine's MemTotal - MemAvailable",
 		"a LIST that is not from the cache waits, under writes, for the store to tell the cache of its progress: the apiserver asks each 100 ms",
@@ -225,8 +236,20 @@ func (r *run) single(ctx context.Context) (err error) {
 	if err := r.starts(ctx, both); err != nil {
 		return err
 	}
-	if err := r.idle(ctx, both, []roleName{{server, singleServer}}); err != nil {
+	return r.idle(ctx, both, []roleName{{server, singleServer}})
+}
+
+// pods measures single servers with pods.
+func (r *run) pods(ctx context.Context) (err error) {
+	both, err := r.both(ctx, "pods", 103, server)
+	defer endAll(both, &err)
+	if err != nil {
 		return err
+	}
+	for _, c := range both {
+		if err := c.form(ctx); err != nil {
+			return err
+		}
 	}
 	return r.load(ctx, both)
 }

@@ -63,9 +63,9 @@ func (m *member) ask(ctx context.Context, key string) error {
 	return err
 }
 
-// failOver kills the leader and returns the time until a write through
-// another member is accepted. Then the killed one is started again.
-func (u *subject) failOver(ctx context.Context) (time.Duration, error) {
+// failOver ends the leader with end, and returns the time until a write through
+// another member is accepted. Then the leader is started again.
+func (u *subject) failOver(ctx context.Context, end func(*process) error) (time.Duration, error) {
 	leader, err := u.leader(ctx)
 	if err != nil {
 		return 0, err
@@ -83,12 +83,15 @@ func (u *subject) failOver(ctx context.Context) (time.Duration, error) {
 		return 0, fmt.Errorf("%s: write through %s: %w", u.name(), other.name, err)
 	}
 	start := time.Now()
-	if err := leader.kill(); err != nil {
+	if err := end(leader.process); err != nil {
 		return 0, err
 	}
 	took, err := nextAccepted(ctx, c, start)
 	if err != nil {
 		return 0, fmt.Errorf("%s: after its leader was killed: %w", u.name(), err)
+	}
+	if err := leader.kill(); err != nil {
+		return 0, err
 	}
 	if err := u.startMember(ctx, leader); err != nil {
 		return 0, err

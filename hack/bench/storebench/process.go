@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
+	"github.com/cairn-os/cairn/hack/store/peertest"
 	"github.com/cairn-os/cairn/pkg/build/child"
 )
 
@@ -44,12 +45,45 @@ func startProcess(ctx context.Context, argv, env []string) (*process, error) {
 
 func (p *process) pid() int { return p.cmd.Process.Pid }
 
-// kill ends it as a power cut would, and waits.
+// kill ends it at once, and waits. The kernel closes its connections.
 func (p *process) kill() error {
-	if err := unix.Kill(p.pid(), unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
+	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("kill %s: %w", p.cmd.Path, err)
 	}
 	<-p.ended
+	return nil
+}
+
+// unplug makes it look to others as if its machine had lost its power: it stands still, and its sockets drop every packet.
+func (p *process) unplug() error {
+	if err := p.cmd.Process.Signal(unix.SIGSTOP); err != nil {
+		return err
+	}
+	proc, err := p.proc()
+	if err != nil {
+		return err
+	}
+	fds, err := proc.FileDescriptors()
+	if err != nil {
+		return err
+	}
+	handle, err := unix.PidfdOpen(p.pid(), 0)
+	if err != nil {
+		return fmt.Errorf("pidfd_open: %w", err)
+	}
+	defer unix.Close(handle)
+	for _, theirs := range fds {
+		fd, err := unix.PidfdGetfd(handle, int(theirs), 0)
+		if errors.Is(err, unix.EBADF) {
+			continue // closed just before the process stopped
+		}
+		if err != nil {
+			return fmt.Errorf("pidfd_getfd: %w", err)
+		}
+		if err := errors.Join(peertest.Deafen(fd), unix.Close(fd)); err != nil && !errors.Is(err, unix.ENOTSOCK) {
+			return err
+		}
+	}
 	return nil
 }
 

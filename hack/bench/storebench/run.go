@@ -193,7 +193,7 @@ func (r *run) writeFigures(name string, clients int, rounds pair[[]*slice], both
 	add("processor time per write", "us", bench.Budget{}, medianOf(func(s *slice) float64 { return float64(s.cpu.Microseconds()) / float64(len(s.latencies)) }))
 	if clients == memoryClients {
 		add("resident, peak", "MB", bench.AtMost(90), peakOf(func(m memory) int64 { return m.resident }))
-		add("resident anonymous, peak", "MB", bench.Budget{}, peakOf(func(m memory) int64 { return m.anonymous }))
+		add("resident anonymous, peak", "MB", bench.AtMostPeer(1), peakOf(func(m memory) int64 { return m.anonymous }))
 	}
 	r.noteFailures(label, rounds, both)
 }
@@ -238,7 +238,7 @@ func (r *run) lists(ctx context.Context, both pair[*subject]) error {
 		took[i] = append(took[i], d)
 		return err
 	})
-	r.addTimes(fmt.Sprintf("1 node: list of %d keys, p50", r.Listed), 0.5, bench.Budget{}, took)
+	r.addTimes(fmt.Sprintf("1 node: list of %d keys, p50", r.Listed), 0.5, bench.AtMostPeer(1), took)
 	return err
 }
 
@@ -272,16 +272,25 @@ func (r *run) starts(ctx context.Context, both pair[*subject]) error {
 }
 
 func (r *run) kills(ctx context.Context, both pair[*subject]) error {
-	var took pair[[]time.Duration]
-	err := r.turns(r.Kills, "leader killed", both, func(i int, u *subject) error {
-		d, err := u.failOver(ctx)
-		took[i] = append(took[i], d)
-		return errors.Join(err, u.settle(ctx))
-	})
-	fiveSeconds := bench.AtMost(5000)
-	r.addTimes("3 nodes: leader killed to next accepted write, median", 0.5, fiveSeconds, took)
-	r.addTimes("3 nodes: leader killed to next accepted write, max", 1, fiveSeconds, took)
-	return err
+	for _, death := range []struct {
+		name string
+		end  func(*process) error
+		aim  float64 // share of etcd's time
+	}{{"leader killed", (*process).kill, 0.5}, {"leader's machine dead", (*process).unplug, 1}} {
+		var took pair[[]time.Duration]
+		err := r.turns(r.Kills, death.name, both, func(i int, u *subject) error {
+			d, err := u.failOver(ctx, death.end)
+			took[i] = append(took[i], d)
+			return errors.Join(err, u.settle(ctx))
+		})
+		if err != nil {
+			return err
+		}
+		label := "3 nodes: " + death.name + " to next accepted write, "
+		r.addTimes(label+"median", 0.5, bench.AtMostPeer(death.aim), took)
+		r.addTimes(label+"max", 1, bench.AtMost(5000), took)
+	}
+	return nil
 }
 
 func (r *run) add(name, unit string, budget bench.Budget, cairn, peer float64) {
