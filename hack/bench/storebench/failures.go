@@ -96,8 +96,10 @@ func (u *subject) failOver(ctx context.Context, end func(*process) error) (time.
 	if err := u.startMember(ctx, leader); err != nil {
 		return 0, err
 	}
-	_, err = u.leader(ctx)
-	return took, err
+	if _, err := u.leader(ctx); err != nil {
+		return 0, err
+	}
+	return took, retry.Pause(ctx, 2*time.Second) // It answers before the leader has connected to it, and the next death is to be one of its own.
 }
 
 // nextAccepted sends a write every 25 ms, each of them waiting by itself: one

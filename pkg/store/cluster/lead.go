@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/store"
@@ -30,8 +31,29 @@ func (n *Node) lead(ctx context.Context) {
 		if n.step(ctx) {
 			next = n.pace(ctx)
 		}
+		if n.router.route().leader == 0 && n.electionLikely() {
+			next = electionInterval
+		}
 		timer.Reset(next)
 	}
+}
+
+// expectElection notes that a raft connection ends, which may be the leader's.
+func (s *shared) expectElection() {
+	s.broken.Store(new(time.Now()))
+	s.poked.send()
+}
+
+// electionLikely reports whether expectElection has just been called.
+func (s *shared) electionLikely() bool {
+	broken := s.broken.Load()
+	return broken != nil && time.Since(*broken) < electionTime
+}
+
+// votes reports whether this member is a voter, as far as it knows.
+func (n *Node) votes(ctx context.Context) bool {
+	infos, _ := n.member.Members(ctx)
+	return slices.ContainsFunc(infos, func(i member.Info) bool { return i.ID == n.member.ID() && i.Role == member.Voter })
 }
 
 // pace returns the pause before the next step. A member that joins appears in the address book first, and announce then wakes
@@ -140,6 +162,9 @@ func (n *Node) leader(ctx context.Context) (leader uint64, own bool, err error) 
 	}
 	if info.ID != 0 || n.network == nil {
 		return info.ID, true, nil
+	}
+	if n.electionLikely() && n.votes(ctx) {
+		return 0, true, nil // It knows the result as soon as the others, and would wait for a dead machine's answer.
 	}
 	entries := n.addresses.entries()
 	leader = told(n.observer.views(ctx), func(id uint64) bool { return entries[id].Witness })

@@ -328,12 +328,26 @@ func (ms *membership) wasRemoved(id uint64) bool {
 
 // serveRaft gives a peer's raft connection to the member. It refuses only peers that this member removed: a member that was
 // away knows less about the membership than the peers that send it the news.
+//
+// The member starts an election when the leader's connection ends. A machine without power closes nothing, so serveRaft does that.
 func (ms *membership) serveRaft(ctx context.Context, from uint64, conn net.Conn) {
 	if ms.wasRemoved(from) && !ms.isMember(ctx, from) {
 		ms.log.Debug("store: raft connection of a removed member refused", "member", member.Name(from))
 		return
 	}
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	checking.Go(func() {
+		if err := peer.CheckPulse(ctx, conn, ms.latency); errors.Is(err, peer.ErrNoPulse) {
+			ms.log.Info("store: raft connection closed", "member", member.Name(from), "error", err)
+			ms.expectElection() // before the member forgets its leader
+			peer.Abort(conn)
+		}
+	})
 	ms.member.ServeFrom(from, conn)
+	ms.expectElection()
 }
 
 // roll lists peers that the leader knows to be members, so that it need not read the configuration for each connection of their

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
@@ -34,6 +35,9 @@ const (
 	// can lead.
 	watchInterval = 200 * time.Millisecond
 	aloneInterval = 2 * time.Second
+	// electionInterval is that pause while an election is likely, which is for electionTime after a raft connection has ended.
+	electionInterval = 10 * time.Millisecond
+	electionTime     = time.Second
 	// joinRest is the pause between two rounds through the join list.
 	joinRest = 2 * time.Second
 	// gossipInterval is how often addresses are exchanged with each member.
@@ -107,6 +111,9 @@ type shared struct {
 	network *peer.Network // nil for a node without a network
 	poked   signal        // look at once who leads
 	tasks   sync.WaitGroup
+
+	latency time.Duration             // from which heartbeats and timeouts follow
+	broken  atomic.Pointer[time.Time] // when a raft connection ended last
 }
 
 // Node is a running node of the store: it starts the member, follows leadership and serves while the member leads.
@@ -218,8 +225,8 @@ func (n *Node) start(ctx context.Context) error {
 	if err != nil && !damage.IsFull(err) {
 		return err
 	}
-	latency := latencyFor(sync)
-	n.timing = storeapi.Disk{Sync: sync, Heartbeat: latency * 3 / 2, Election: latency * 15}
+	n.latency = latencyFor(sync)
+	n.timing = storeapi.Disk{Sync: sync, Heartbeat: n.latency * 3 / 2, Election: n.latency * 15}
 	if sync > slowSync {
 		n.log.Warn("store: the disk is slow: each change of the cluster's state takes at least this long; use a better card or disk",
 			"synchronous-write", sync, "election", n.timing.Election)
@@ -228,7 +235,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := member.Options{Dir: memberDir(n.config.Dir), Latency: latency, NewTerm: sole, Logger: n.log}
+	o := member.Options{Dir: memberDir(n.config.Dir), Latency: n.latency, NewTerm: sole, Logger: n.log}
 	connected := make(chan struct{})
 	if n.config.Network != nil {
 		o.Join = len(n.config.Join) > 0

@@ -102,11 +102,6 @@ func (rt *router) carry(ctx context.Context, conn net.Conn) {
 
 // carryTo bridges a connection to the leader of a route. It returns false if it could not reach the leader. Nothing was sent then.
 func (rt *router) carryTo(ctx, waiting context.Context, conn net.Conn, r *route) bool {
-	far, err := rt.network.Dial(waiting, r.leader, protocolEtcd)
-	if err != nil {
-		rt.poked.send()
-		return false
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	rt.tasks.Go(func() {
@@ -116,6 +111,14 @@ func (rt *router) carryTo(ctx, waiting context.Context, conn net.Conn, r *route)
 		case <-ctx.Done():
 		}
 	})
+	dialing, stop := context.WithCancel(waiting)
+	defer stop()
+	context.AfterFunc(ctx, stop) // The leader's machine may be dead, and another one lead by now.
+	far, err := rt.network.Dial(dialing, r.leader, protocolEtcd)
+	if err != nil {
+		rt.poked.send()
+		return false
+	}
 	peer.Bridge(ctx, conn, far)
 	rt.poked.send() // The connection may have ended because the leader did.
 	return true

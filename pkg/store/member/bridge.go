@@ -23,8 +23,6 @@ const (
 	// [bridges.dial].
 	dialLimit  = 3 * time.Second
 	retryDelay = 250 * time.Millisecond
-	// Buffers for the two directions. Raft sends its messages one way, and nothing is expected the other way.
-	forward, backward = 32 << 10, 512
 )
 
 // bridges copies bytes between dqlite, which needs sockets with file descriptors, and connections of any kind.
@@ -101,8 +99,8 @@ func (b *bridges) connect(id uint64, dial DialFunc) (net.Conn, error) {
 	return conn, nil
 }
 
-// carry copies bytes in both directions until one side ends or takes no bytes for stallLimit, or until close. Then it closes both
-// sides.
+// carry copies bytes until one side ends or takes no bytes for stallLimit, or until close. Then it closes both sides. Raft sends its
+// messages one way. What comes back only tests the connection, and is dropped.
 func (b *bridges) carry(to, from net.Conn) {
 	closeBoth := sync.OnceFunc(func() {
 		_ = to.Close() // How a connection ended is told by what ended it.
@@ -113,17 +111,17 @@ func (b *bridges) carry(to, from net.Conn) {
 	var back sync.WaitGroup
 	back.Go(func() {
 		defer closeBoth()
-		_ = copyStalling(from, to, backward)
+		_, _ = io.Copy(io.Discard, to)
 	})
-	_ = copyStalling(to, from, forward)
+	_ = copyStalling(to, from)
 	closeBoth()
 	back.Wait()
 }
 
 // copyStalling copies until an error or the end, and gives up when a write
 // takes longer than stallLimit.
-func copyStalling(to, from net.Conn, size int) error {
-	buf := make([]byte, size)
+func copyStalling(to, from net.Conn) error {
+	buf := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buf)
 		if n > 0 {

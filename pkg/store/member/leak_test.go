@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -151,7 +152,7 @@ func TestRecovery(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, node := range nodes {
+	for _, node := range slices.Backward(nodes) { // the leader last, or the others would elect one
 		node.stop()
 	}
 	last, index, err := ReadLast(dir)

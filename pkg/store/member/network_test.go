@@ -173,11 +173,27 @@ func (n *network) lose(node *testNode) {
 	n.mu.Lock()
 	n.lost[node.ID()] = true
 	n.mu.Unlock()
-	node.mu.Lock()
-	defer node.mu.Unlock()
-	for _, c := range node.conns {
+	node.hangUp()
+}
+
+// hangUp closes the connections that others have opened to a member.
+func (n *testNode) hangUp() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, c := range n.conns {
 		_ = c.Close()
 	}
+	n.conns = nil
+}
+
+// accepts returns an error until another member has connected, after the start or after hangUp.
+func (n *testNode) accepts() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if len(n.conns) == 0 {
+		return errors.New("no connection")
+	}
+	return nil
 }
 
 func (n *network) find(node *testNode) {

@@ -23,8 +23,8 @@ func bridge(ctx context.Context, a, b net.Conn, drain time.Duration) error {
 	ended := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(ended)
-		abort(a)
-		abort(b)
+		Abort(a)
+		Abort(b)
 	})
 	done := make(chan error, 2)
 	go func() { done <- carry(b, a) }()
@@ -71,9 +71,9 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// abort resets a connection under its TLS, if any. Go's TLS takes an end without the closing alert for an orderly one, so only a
+// Abort resets a connection under its TLS, if any. Go's TLS takes an end without the closing alert for an orderly one, so only a
 // reset tells the other side that something is missing. A peer that takes no bytes cannot delay it.
-func abort(c net.Conn) {
+func Abort(c net.Conn) {
 	if t, ok := c.(interface{ NetConn() net.Conn }); ok {
 		c = t.NetConn()
 	}
