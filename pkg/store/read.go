@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/k3s-io/kine/pkg/server"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -23,6 +24,8 @@ const (
 	// time, and takes no checkpoint meanwhile.
 	readRows      = 500
 	loadIndexRows = 4096
+	// listParts is how many queries one list has at once. It leaves a connection for other readers.
+	listParts = readers - 1
 )
 
 // keyRange is a set of keys as etcd's requests spell it.
@@ -241,25 +244,40 @@ func (r *reader) list(ctx context.Context, in keyRange, limit, revision int64, k
 	return r.live(ctx, r.index.list(in, limit, revision), keysOnly)
 }
 
-// live returns the rows of the given revisions, in that order.
+// live returns the rows of the given revisions, in that order. While dqlite reads one part of a long list, the part before is decoded.
 func (r *reader) live(ctx context.Context, ids []int64, keysOnly bool) ([]*server.KeyValue, error) {
-	found, err := r.rows(ctx, ids, keysOnly)
-	if err != nil {
+	if len(ids) == 0 {
+		return nil, nil
+	}
+	kvs := make([]*server.KeyValue, len(ids))
+	var parts errgroup.Group // without a context of its own: to cancel a query costs its connection
+	parts.SetLimit(listParts)
+	for from := 0; from < len(ids); from += readRows {
+		to := min(from+readRows, len(ids))
+		parts.Go(func() error { return r.fill(ctx, kvs[from:to], ids[from:to], keysOnly) })
+	}
+	if err := parts.Wait(); err != nil {
 		return nil, err
 	}
-	var kvs []*server.KeyValue
-	for _, id := range ids {
+	return kvs, nil
+}
+
+// fill sets each of kvs to the row of the revision at the same place in ids.
+func (r *reader) fill(ctx context.Context, kvs []*server.KeyValue, ids []int64, keysOnly bool) error {
+	found, err := r.rows(ctx, ids, keysOnly)
+	if err != nil {
+		return err
+	}
+	for i, id := range ids {
 		e, ok := found[id]
 		if !ok {
-			return nil, errGone
+			return errGone
 		}
-		kv, err := r.keyValue(e, keysOnly)
-		if err != nil {
-			return nil, err
+		if kvs[i], err = r.keyValue(e, keysOnly); err != nil {
+			return err
 		}
-		kvs = append(kvs, kv)
 	}
-	return kvs, nil
+	return nil
 }
 
 // load makes the index from the database.
