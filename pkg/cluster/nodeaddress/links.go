@@ -2,9 +2,9 @@ package nodeaddress
 
 import (
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -50,12 +50,9 @@ func podLink(name string) bool {
 	return false
 }
 
-// readLinks asks the kernel for all interfaces. own are the addresses that init has added.
+// readLinks asks the kernel for the interfaces that have more than IPv6's link-local address. That leaves out the one of each pod. own are the
+// addresses that init has added.
 func readLinks(own []netip.Addr) ([]link, error) {
-	interfaces, err := net.Interfaces()
-	if err != nil {
-		return nil, err
-	}
 	addresses, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	for tries := 0; errors.Is(err, netlink.ErrDumpInterrupted) && tries < 10; tries++ { // pods come and go
 		addresses, err = netlink.AddrList(nil, netlink.FAMILY_ALL)
@@ -63,17 +60,25 @@ func readLinks(own []netip.Addr) ([]link, error) {
 	if err != nil {
 		return nil, err
 	}
-	var links []link
-	for _, i := range interfaces {
-		l := link{name: i.Name, up: i.Flags&net.FlagUp != 0, loopback: i.Flags&net.FlagLoopback != 0}
-		alias, _ := os.ReadFile("/sys/class/net/" + i.Name + "/ifalias") // init sets it
-		l.alias = strings.TrimSpace(string(alias))
-		for _, a := range addresses {
-			if a.LinkIndex == i.Index {
-				l.addresses = append(l.addresses, newAddress(a, own))
-			}
+	byIndex := map[int][]address{}
+	for _, a := range addresses {
+		if a.IP.To4() != nil || !a.IP.IsLinkLocalUnicast() {
+			byIndex[a.LinkIndex] = append(byIndex[a.LinkIndex], newAddress(a, own))
 		}
-		links = append(links, l)
+	}
+	var links []link
+	for _, index := range slices.Sorted(maps.Keys(byIndex)) {
+		found, err := netlink.LinkByIndex(index)
+		if errors.As(err, new(netlink.LinkNotFoundError)) {
+			continue // it was unplugged just now
+		}
+		if err != nil {
+			return nil, err
+		}
+		i := found.Attrs()
+		links = append(links, link{
+			name: i.Name, alias: i.Alias, up: i.Flags&net.FlagUp != 0, loopback: i.Flags&net.FlagLoopback != 0, addresses: byIndex[index],
+		})
 	}
 	return links, nil
 }
