@@ -1,12 +1,13 @@
 // Package gcpace adapts Go's garbage collector to the load of a daemon and to the machine's free memory.
 //
 // One GOGC does not fit a daemon. It is idle for most of the day, and should then hold little garbage. But under load a low GOGC makes it
-// spend much of its time on collections (https://go.dev/doc/gc-guide). So GOGC follows the allocation rate, which keeps the collector's
-// share of the processor about the same. GOMEMLIMIT holds as before.
+// spend much of its time on collections (https://go.dev/doc/gc-guide). So GOGC follows the allocation rate, which bounds the collector's
+// share of the processor. GOMEMLIMIT holds as before.
 package gcpace
 
 import (
 	"context"
+	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -28,6 +29,13 @@ const (
 	mostPercent   = 150
 	percentPerMiB = 20 // for each MiB that the process allocates in a second
 
+	// A short burst gets only shortPercent, or shortGarbage in a small heap: the kubelet has one each time it measures the pods. More takes
+	// a rate that is sustained, as a moving average over about sustainTime. Objects that outlive a long burst hold the pages that its garbage
+	// took, so that rate counts less.
+	shortGarbage           = 10 * mib
+	sustainTime            = 10 * time.Second
+	sustainedPercentPerMiB = 2
+
 	// busyShare is the part of a core from which a process counts as busy. On a slow machine it may still allocate little.
 	// An idle control plane needs 0.2 of an emulated core.
 	busyShare = 0.5
@@ -47,7 +55,7 @@ const (
 	// between garbage, and hold its pages for good. With a low GOGC, installing 30 large CRDs left 50 MB less fragmentation.
 	growth = 1.3
 
-	// settleTime is how long GOGC stays high after a burst. Bursts come in groups.
+	// settleTime is how long a process counts as busy after a burst. Bursts come in groups.
 	settleTime = 20 * time.Second
 )
 
@@ -131,6 +139,8 @@ type pacer struct {
 	since  time.Time // when that rate was seen
 	burst  bool      // the heap may have grown since memory was last given back
 
+	sustained float64 // MiB a second
+
 	base   uint64 // scanned bytes, against which growth is measured
 	baseAt time.Time
 	grewAt time.Time // when growth was last seen
@@ -161,15 +171,18 @@ func (p *pacer) next(before, now sample) (percent int, release bool) {
 	if wanted >= p.wanted || now.at.Sub(p.since) >= settleTime {
 		p.wanted, p.since = wanted, now.at
 	}
+	p.sustained += (rate - p.sustained) * -math.Expm1(-seconds/sustainTime.Seconds())
+	earned := int(p.sustained * sustainedPercentPerMiB)
+	percent = min(p.wanted, max(earned, shortPercent, int(100*shortGarbage/max(now.scanned, mib))))
 	switch {
-	case p.wanted > 2*shortPercent:
+	case earned > shortPercent:
 		p.burst = true
-	case p.wanted <= shortPercent && p.burst:
+	case p.burst && earned < shortPercent/2:
 		p.burst, release = false, true
 	}
 	room := now.available / roomShare * 100 / int64(max(now.scanned, mib))
 	if p.growing(now) {
 		room = 0
 	}
-	return int(min(int64(p.wanted), max(room, shortPercent))), release
+	return int(min(int64(percent), max(room, shortPercent))), release
 }

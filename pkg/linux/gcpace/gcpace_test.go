@@ -19,13 +19,14 @@ func TestPacer(t *testing.T) {
 		release      bool
 	}{
 		{"idle", 10, 2, 4000, 10, false},
-		{"a little work", 10, 25, 4000, 50, false},
+		{"a little work", 10, 25, 4000, 30, false},
 		{"idle again, with little to give back", 30, 2, 4000, 10, false},
-		{"a burst", 1, 80, 4000, 150, false},
+		{"a short burst", 1, 30, 4000, 30, false},
+		{"a long one", 30, 3000, 4000, 150, false},
 		{"the machine fills up", 1, 80, 400, 100, false},
 		{"the machine is full", 1, 80, 40, 30, false},
-		{"a pause in the burst", 10, 2, 4000, 150, false},
-		{"the burst is over", 10, 2, 4000, 10, true},
+		{"a pause in the burst", 10, 2, 4000, 68, false},
+		{"the burst is over", 20, 2, 4000, 10, true},
 		{"still idle", 10, 2, 4000, 10, false},
 		{"idle on a full machine", 10, 2, 0, 10, false},
 	} {
@@ -50,7 +51,7 @@ func TestGrowingHeapGetsLittleGarbage(t *testing.T) {
 		scannedMiB uint64
 		percent    int
 	}{{100, 150}, {120, 150}, {140, 30}, {200, 30}, {200, 30}, {200, 30}, {200, 150}} {
-		now := sample{at: before.at.Add(10 * time.Second), allocated: before.allocated + 800*mib, scanned: step.scannedMiB * mib, available: 4000 * mib}
+		now := sample{at: before.at.Add(10 * time.Second), allocated: before.allocated + 1600*mib, scanned: step.scannedMiB * mib, available: 4000 * mib}
 		if percent, _ := p.next(before, now); percent != step.percent {
 			t.Errorf("step %d, with %d MiB: next() = %d; want %d", i, step.scannedMiB, percent, step.percent)
 		}
