@@ -24,6 +24,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
+	"k8s.io/klog/v2"
 
 	"github.com/cairn-os/cairn/pkg/cluster/balancer"
 	"github.com/cairn-os/cairn/pkg/cluster/membership"
@@ -142,6 +143,7 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	if n.network, err = newClient(n.KubeconfigOf(offline.Network)); err != nil {
 		return err
 	}
+	klog.SetLogFilter(podSourceDelay(func() { n.awaitKubeletsNode(ctx) })) // while nothing logs yet
 	n.policies = &netpol.Enforcer{Node: n.Name, Client: n.network}
 	n.storage = storage.NewKeeper(ctx, n.storageOptions()) // while no goroutine uses a client yet
 	if n.balancer, err = n.newBalancer(); err != nil {
