@@ -8,6 +8,7 @@ packages:
   - e2fsprogs       # checks, makes and grows the data partition
   - dosfstools      # checks the boot partitions
   - nftables        # kube-proxy and the CNI plugins call nft
+  - crun            # starts containers, with a fraction of runc's processor time
   - apparmor        # containerd loads the profile of pods with its parser
   - dropbear-bin    # ssh
   - ca-certificates # trust for registries and update servers

@@ -165,14 +165,16 @@ func joinGroup(dir string) error {
 	return nil
 }
 
-// mounts are the node's view of the groups.
+// mounts are the node's view of the groups. On a machine with both versions the node sees only v1, because crun refuses a mix.
 func (c cgroups) mounts() []mount.Mount {
 	var all []mount.Mount
 	if !c.unified() {
 		all = append(all, mount.Mount{Source: "tmpfs", Target: cgroupRoot, Type: "tmpfs", Data: "mode=0755"})
 	}
 	for _, h := range c {
-		all = append(all, mount.Mount{Source: h.Type, Target: h.Mount, Type: h.Type, Data: h.Data})
+		if h.Type != "cgroup2" || c.unified() {
+			all = append(all, mount.Mount{Source: h.Type, Target: h.Mount, Type: h.Type, Data: h.Data})
+		}
 	}
 	return all
 }

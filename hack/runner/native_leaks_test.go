@@ -106,7 +106,7 @@ func TestNativeLeaks(t *testing.T) {
 	search("the metrics", does(t, m, "kubectl get --raw /api/v1/nodes/safe/proxy/metrics | grep ^cairn_"))
 	search("the Node", does(t, m, "kubectl get node safe -o yaml"))
 	search("the console", m.Console().Tail(m.Console().Len()))
-	answers(t, m, viewer+" logs --lines -1 node", `container process: \(secret\): executable file not found pod="default/command"`)
+	answers(t, m, viewer+" logs --lines -1 node", `create failed: \(secret\): executable file not found pod="default/command"`)
 }
 
 // viewCommands returns the commands of cairnctl that the level view allows, but for the bundle.

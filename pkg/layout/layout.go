@@ -53,8 +53,10 @@ const (
 	ControlSocket = RunDir + "/control.sock"
 	// NodeSocket is where an agent, which has no control plane, reports on its own pods.
 	NodeSocket = RunDir + "/node.sock"
-	// ContainerdRunDir holds containerd's socket and the state of runc.
+	// ContainerdRunDir holds containerd's socket and the state of the OCI runtimes.
 	ContainerdRunDir = "/run/containerd"
+	// ContainerdStateDir holds what containerd knows of running containers.
+	ContainerdStateDir = RunDir + "/containerd"
 	// ContainerdSocket is where containerd answers.
 	ContainerdSocket = ContainerdRunDir + "/containerd.sock"
 )

@@ -18,12 +18,13 @@ var knownCauses = sync.OnceValue(func() *regexp.Regexp {
 		`\bspec\.[\w.\[\]]+: (?:Required value|Invalid value|Forbidden)`,
 		`spec\.\w+ has no effect|hides previous definition|is deprecated`,
 		`field is immutable|context deadline exceeded|timed out waiting|failurePolicy is abort`,
-		`executable file not found|exec format error|no such file or directory|not a directory|permission denied|operation not permitted`,
-		`read-only file system|no space left on device|cannot allocate memory|too many open files|input/output error`,
+		`executable file not found|(?i:exec format error|no such file or directory|not a directory|permission denied|operation not permitted)`,
+		`(?i:read-only file system|no space left on device|cannot allocate memory|too many open files|input/output error)`,
 		`no such host|server misbehaving|connection refused|connection reset|network is unreachable|no route to host|i/o timeout`,
 		`certificate signed by unknown authority|certificate has expired|HTTP response to HTTPS client`,
 		`401 Unauthorized|403 Forbidden|404 Not Found|429 Too Many Requests|pull access denied|no match for platform|not found$`,
-		`unable to apply cgroup configuration|error mounting|chdir to cwd|container init was OOM-killed`,
+		`unable to apply cgroup configuration|error mounting|chdir to(?: cwd)?|container init was OOM-killed`,
+		`is not executable|the memory limit could be too low|the (?:variable ` + name + `|command) has a NUL byte`,
 		`hostPath type check failed|no IP addresses available|(?:will run as root|non-numeric user)`,
 	}, "|"))
 })
@@ -35,6 +36,9 @@ const maxCauses = 3
 func Cause(message string) string {
 	if said := Rephrase(message); said != "" {
 		return said
+	}
+	if strings.Contains(message, "executable file `") { // crun has the name in the middle of the phrase
+		return "executable file not found"
 	}
 	var phrases []string
 	for _, phrase := range knownCauses().FindAllString(message, -1) {

@@ -19,24 +19,48 @@ import (
 	"github.com/cairn-os/cairn/pkg/layout"
 )
 
-// runcRoot is where containerd's shim has runc keep the state of Kubernetes' containers.
-const runcRoot = layout.ContainerdRunDir + "/runc/k8s.io"
+// namespace is containerd's for Kubernetes, and bundles is where it has a directory for each container there.
+const (
+	namespace = "k8s.io"
+	bundles   = layout.ContainerdStateDir + "/io.containerd.runtime.v2.task/" + namespace
+)
 
-// guardScript resumes the containers in its arguments once its input ends. That also happens when the backup is killed.
-const guardScript = `trap '' HUP INT TERM; read -r _; for id; do runc --root ` + runcRoot + ` resume "$id"; done`
+// guardScript runs the commands in its arguments, of five words each, once its input ends. That also happens when the backup is killed.
+const guardScript = `trap '' HUP INT TERM; read -r _; while [ $# -gt 0 ]; do "$1" "$2" "$3" "$4" "$5"; shift 5; done`
 
-// container is what `runc list` says.
+// container is one that containerd has started.
 type container struct {
-	ID, Status, Bundle string
+	id      string
+	runtime layout.Runtime
 }
 
-// PauseContainers freezes the containers that mount one of the volumes, with runc(8). It fits Capture.Pause.
+// command returns the five words that have the container's runtime do something with it.
+func (c container) command(verb string) []string {
+	return []string{string(c.runtime), "--root", filepath.Join(c.runtime.StateDir(), namespace), verb, c.id}
+}
+
+func (c container) run(ctx context.Context, verb string) ([]byte, error) {
+	argv := c.command(verb)
+	return exec.CommandContext(ctx, argv[0], argv[1:]...).Output()
+}
+
+// is reports whether the container has a status. One that has just been removed has none.
+func (c container) is(ctx context.Context, status string) bool {
+	out, err := c.run(ctx, "state")
+	var state struct{ Status string }
+	return err == nil && json.Unmarshal(out, &state) == nil && state.Status == status
+}
+
+// PauseContainers freezes the containers that mount one of the volumes, by their OCI runtime. It fits Capture.Pause.
 func PauseContainers(ctx context.Context, volumes []backup.Volume) (resume func() error, err error) {
-	ids, err := users(ctx, volumes, "running")
+	running, err := users(ctx, volumes, "running")
 	if err != nil {
 		return nil, err
 	}
-	guard := exec.Command("/bin/sh", append([]string{"-c", guardScript, "sh"}, ids...)...)
+	guard := exec.Command("/bin/sh", "-c", guardScript, "sh")
+	for _, c := range running {
+		guard.Args = append(guard.Args, c.command("resume")...)
+	}
 	guard.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // out of reach of a signal to the backup's group
 	input, err := guard.StdinPipe()
 	if err != nil {
@@ -54,38 +78,35 @@ func PauseContainers(ctx context.Context, volumes []backup.Volume) (resume func(
 		_ = errors.Join(input.Close(), guard.Wait()) // it fails for a container that has ended; the list tells what matters
 		paused, err := users(context.WithoutCancel(ctx), volumes, "paused")
 		if err == nil && len(paused) > 0 {
-			err = fmt.Errorf("container %s is still paused; run `runc --root %s resume %[1]s`", paused[0], runcRoot)
+			err = fmt.Errorf("container %s is still paused; run `%s`", paused[0].id, strings.Join(paused[0].command("resume"), " "))
 		}
 		return err
 	}
-	for _, id := range ids {
+	for _, c := range running {
 		// It fails for a container that has just ended. If one goes on writing, Capture notices that.
-		_, _ = runc(context.WithoutCancel(ctx), "pause", id)
+		_, _ = c.run(context.WithoutCancel(ctx), "pause")
 	}
 	return resume, nil
 }
 
-// users returns the IDs of the containers in that status which mount one of the volumes.
-func users(ctx context.Context, volumes []backup.Volume, status string) ([]string, error) {
-	if _, err := os.Stat(runcRoot); errors.Is(err, fs.ErrNotExist) {
+// users returns the containers in that status which mount one of the volumes.
+func users(ctx context.Context, volumes []backup.Volume, status string) (found []container, err error) {
+	entries, err := os.ReadDir(bundles)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // no container has run since the boot
 	}
-	out, err := runc(ctx, "list", "--format", "json")
 	if err != nil {
 		return nil, err
 	}
-	var all []container
-	if err := json.Unmarshal(out, &all); err != nil {
-		return nil, fmt.Errorf("runc list: %w", err)
-	}
-	var ids []string
-	for _, c := range all {
-		spec, err := os.ReadFile(filepath.Join(c.Bundle, "config.json"))
-		if err == nil && c.Status == status && mountsAny(spec, volumes) { // without the file it has just been removed
-			ids = append(ids, c.ID)
+	for _, entry := range entries {
+		// A container without these files is just being created or removed.
+		spec, _ := os.ReadFile(filepath.Join(bundles, entry.Name(), "config.json"))
+		runtime, _ := os.ReadFile(filepath.Join(bundles, entry.Name(), "runtime"))
+		if c := (container{entry.Name(), layout.Runtime(runtime)}); mountsAny(spec, volumes) && c.is(ctx, status) {
+			found = append(found, c)
 		}
 	}
-	return ids, nil
+	return found, ctx.Err()
 }
 
 // mountsAny reports whether a container's OCI runtime spec mounts one of the volumes. The kubelet's paths for a volume and its
@@ -104,16 +125,4 @@ func mountsAny(spec []byte, volumes []backup.Volume) bool {
 		}
 	}
 	return false
-}
-
-func runc(ctx context.Context, args ...string) ([]byte, error) {
-	out, err := exec.CommandContext(ctx, "runc", append([]string{"--root", runcRoot}, args...)...).Output()
-	var exit *exec.ExitError
-	if errors.As(err, &exit) {
-		err = fmt.Errorf("%w: %s", err, strings.TrimSpace(string(exit.Stderr)))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("runc %s: %w", args[0], err)
-	}
-	return out, nil
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/cairn-os/cairn/pkg/problem"
 )
 
-// quoteStart matches the words after which Kubernetes, containerd and runc quote what belongs to an application: a command with its
+// quoteStart matches the words after which Kubernetes, containerd and the OCI runtimes quote what belongs to an application: a command with its
 // variables expanded, its output, a URL, or the value of a field. They escape a quote once for each error that wraps it, and some not at
 // all, so nobody can tell where it ends.
 var quoteStart = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(strings.Join([]string{
-		// runc
-		`unable to start container process: `, `invalid environment variable `, `\bexec: `,
+		// crun and runc
+		`OCI runtime \w+ failed: `, `unable to start container process: `, `invalid environment variable `, `\bexec: `,
 		// probes and hooks
 		`\bcmd=`, `\bcommand '`, `command timed out`, `lifecycle hook `, `"Failed to execute PostStartHook"`, `"PreStop hook failed"`,
 		`"Probe (?:failed|errored|succeeded with a warning)"`,

@@ -16,6 +16,16 @@ func TestLog(t *testing.T) {
 				`executable file not found pod="shop/db" podUID="1-2"` + "\n",
 		},
 		{
+			"the same with crun",
+			"E0108 err=\"OCI runtime create failed: executable file `redis planted` not found in $PATH: No such file\" pod=\"shop/db\"\n",
+			`E0108 err="OCI runtime create failed: (secret): executable file not found pod="shop/db"` + "\n",
+		},
+		{
+			"a directory that is none",
+			"E0108 err=\"OCI runtime exec failed: chdir to `/planted`: Not a directory\"\n",
+			`E0108 err="OCI runtime exec failed: (secret): chdir to, Not a directory` + "\n",
+		},
+		{
 			"the command of a probe",
 			`E0108 "ExecSync cmd from runtime service failed" err="timeout" containerID="ab" cmd=["redis-cli","-a","plan]ted"]` + "\n",
 			`E0108 "ExecSync cmd from runtime service failed" err="timeout" containerID="ab" cmd= (secret)` + "\n",

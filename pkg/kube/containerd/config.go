@@ -8,6 +8,9 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/cairn-os/cairn/pkg/kube/containerd/shims"
+	"github.com/cairn-os/cairn/pkg/layout"
 )
 
 const cgroupRoot = "/sys/fs/cgroup"
@@ -47,10 +50,6 @@ func inspectHost() (host, error) {
 
 // config returns containerd's configuration, version 3. No quoted value has a character that TOML escapes differently from Go.
 func (o Options) config(h host) string {
-	shims := ""
-	if o.ShimCgroup != "" && h.cgroupV2 {
-		shims = fmt.Sprintf("\n  ShimCgroup = %q", o.ShimCgroup)
-	}
 	return fmt.Sprintf(`version = 3
 root = %q
 state = %q
@@ -85,8 +84,8 @@ oom_score = 0
   restrict_oom_score_adj = %t
   enable_unprivileged_ports = true
   enable_unprivileged_icmp = true
-  # As often as the kubelet. The default of 1s wakes up each pod's shim for it.
-  stats_collect_period = '10s'
+  # For the rate in "crictl stats" and in the kubelet's summary. Each time reads the cgroups of all pods.
+  stats_collect_period = '30s'
 
 [plugins.'io.containerd.cri.v1.runtime'.cni]
   # Charts of other pod networks install their programs in the second one.
@@ -95,13 +94,27 @@ oom_score = 0
   use_internal_loopback = true
 
 [plugins.'io.containerd.cri.v1.runtime'.containerd]
-  default_runtime_name = 'runc'
+  default_runtime_name = %q
+`, o.Root, o.State, o.Socket, o.Socket+".ttrpc", o.PauseImage, !h.resource, o.CNIBinDir, o.CNIConfDir, layout.Runtimes()[0]) + o.runtimes(h)
+}
 
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc]
+// runtimes returns the configuration of a handler for each OCI runtime.
+func (o Options) runtimes(h host) string {
+	var text strings.Builder
+	for _, runtime := range layout.Runtimes() {
+		fmt.Fprintf(&text, `
+[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.%[1]s]
   runtime_type = 'io.containerd.runc.v2'
+  pod_annotations = [%[2]q]
 
-[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.runc.options]
-  BinaryName = 'runc'
-  SystemdCgroup = false%s
-`, o.Root, o.State, o.Socket, o.Socket+".ttrpc", o.PauseImage, !h.resource, o.CNIBinDir, o.CNIConfDir, shims)
+[plugins.'io.containerd.cri.v1.runtime'.containerd.runtimes.%[1]s.options]
+  BinaryName = %[1]q
+  Root = %[3]q
+  SystemdCgroup = false
+`, runtime, shims.Annotation, runtime.StateDir())
+		if o.ShimCgroup != "" && h.cgroupV2 {
+			fmt.Fprintf(&text, "  ShimCgroup = %q\n", o.ShimCgroup)
+		}
+	}
+	return text.String()
 }

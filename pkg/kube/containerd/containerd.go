@@ -1,6 +1,6 @@
 // Package containerd runs containerd with a generated configuration and imports the air-gap images into it.
 //
-// The shims of pods, and runc, are programs of their own: pods keep running while containerd is away.
+// The shims of pods, and the OCI runtimes, are programs of their own: pods keep running while containerd is away.
 package containerd
 
 import (
@@ -22,6 +22,7 @@ import (
 	"github.com/cairn-os/cairn/pkg/config/cmdline"
 	"github.com/cairn-os/cairn/pkg/config/sources"
 	"github.com/cairn-os/cairn/pkg/kube/airgap"
+	"github.com/cairn-os/cairn/pkg/kube/containerd/shims"
 	"github.com/cairn-os/cairn/pkg/kube/imagecache"
 	"github.com/cairn-os/cairn/pkg/layout"
 	"github.com/cairn-os/cairn/pkg/linux/atomicfile"
@@ -34,6 +35,9 @@ const importGrace = 20 * time.Second
 // importInterval is how often the directories are looked at without a change, for images that somebody removed, and room that has come free.
 const importInterval = time.Minute
 
+// shimInterval is how often the shims are asked for a sign of life. One that hangs is killed within a minute, as init does with its services.
+const shimInterval = 10 * time.Second
+
 // Options say where containerd's files are.
 type Options struct {
 	Root       string // durable
@@ -45,13 +49,14 @@ type Options struct {
 	PauseImage string // of a pod's sandbox; never removed
 	// ShimCgroup, below the cgroup v2 root, holds the shims, so that they outlive containerd's own group. Empty: they
 	// stay in containerd's.
-	ShimCgroup string
-	ImageDirs  []string // air-gap directories
-	ImageState string   // remembers what was imported
-	Registries config.Registries
-	Neighbours string         // the URL of a mirror that is asked for layers before all others; "": none
-	Console    initctl.Client // is told of archives that cannot be imported, if it has a path
-	Problems   *problem.Board
+	ShimCgroup  string
+	ShimSockets string   // the directory in which containerd has its shims listen
+	ImageDirs   []string // air-gap directories
+	ImageState  string   // remembers what was imported
+	Registries  config.Registries
+	Neighbours  string         // the URL of a mirror that is asked for layers before all others; "": none
+	Console     initctl.Client // is told of archives that cannot be imported, if it has a path
+	Problems    *problem.Board
 }
 
 // PauseImage is the name of the image baked into the root file system.
@@ -60,16 +65,17 @@ const PauseImage = "cairn.local/pause:3.10.2"
 // DefaultOptions returns the options of a node.
 func DefaultOptions() Options {
 	return Options{
-		Root:       layout.ContainerdDir,
-		State:      layout.RunDir + "/containerd",
-		Socket:     layout.ContainerdSocket,
-		ConfigFile: layout.RunDir + "/containerd.toml",
-		CNIBinDir:  "/usr/libexec/cni",
-		CNIConfDir: "/etc/cni/net.d",
-		PauseImage: PauseImage,
-		ShimCgroup: "/cairn/shims",
-		ImageDirs:  []string{"/usr/share/cairn/images", partition.DataImages, filepath.Join(sources.SeedRoot("/"), partition.SeedImages)},
-		ImageState: layout.ContainerdDir + "/air-gap.json",
+		Root:        layout.ContainerdDir,
+		State:       layout.ContainerdStateDir,
+		Socket:      layout.ContainerdSocket,
+		ConfigFile:  layout.RunDir + "/containerd.toml",
+		CNIBinDir:   "/usr/libexec/cni",
+		CNIConfDir:  "/etc/cni/net.d",
+		PauseImage:  PauseImage,
+		ShimCgroup:  "/cairn/shims",
+		ShimSockets: layout.ContainerdRunDir + "/s",
+		ImageDirs:   []string{"/usr/share/cairn/images", partition.DataImages, filepath.Join(sources.SeedRoot("/"), partition.SeedImages)},
+		ImageState:  layout.ContainerdDir + "/air-gap.json",
 	}
 }
 
@@ -98,13 +104,17 @@ func Run(ctx context.Context, log *slog.Logger, o Options, ready func() error) e
 	}
 	relayStreams(log)
 	keepStdinOpen()
+	wrapCRI("CreateContainer", refuseNUL)
 	wrapCRI("PullImage", pullWith(&imagecache.Fallback{Containerd: o.Socket, Registries: o.RegistryAccess(), Servers: imagecache.OwnServers, Log: log}))
 	if line, err := cmdline.Read(cmdline.Path); err != nil || len(line.Config()) > 0 {
 		wrapCRI("CreateContainer", maskCommandLine)
 	}
+	watchdog := &shims.Watchdog{Sockets: o.ShimSockets, Containerd: o.Socket, Interval: shimInterval, Log: log}
+	wrapCRI("RunPodSandbox", shareShims(&shims.Placer{Hangs: watchdog.Hangs}))
 	asked := ctx
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	go watchdog.Run(ctx)
 	go o.serveReady(ctx, log, ready)
 	err = command.App().Run(ctx, []string{"containerd", "--config", o.ConfigFile})
 	// Stopped before it serves, containerd returns the error of its context.

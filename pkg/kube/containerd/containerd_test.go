@@ -16,6 +16,7 @@ func TestStopBeforeServing(t *testing.T) {
 	if dir := os.Getenv(variable); dir != "" {
 		o := DefaultOptions()
 		o.Root, o.State, o.Socket = filepath.Join(dir, "root"), filepath.Join(dir, "state"), filepath.Join(dir, "run", "sock")
+		o.ShimSockets = filepath.Join(dir, "s")
 		o.ConfigFile, o.CNIConfDir, o.ShimCgroup = filepath.Join(dir, "config.toml"), filepath.Join(dir, "net.d"), ""
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -20,20 +21,33 @@ func (c *creator) CreateContainer(_ context.Context, r *runtimeapi.CreateContain
 	return &runtimeapi.CreateContainerResponse{}, nil
 }
 
-func TestMaskCommandLine(t *testing.T) {
-	var create grpc.MethodHandler
+// create passes a container through wrap to a runtime.
+func create(t *testing.T, wrap func(grpc.MethodHandler) grpc.MethodHandler, config *runtimeapi.ContainerConfig) (runtime *creator, err error) {
+	runtime = &creator{}
 	wrapCRI("CreateContainer", func(upstream grpc.MethodHandler) grpc.MethodHandler {
-		create = maskCommandLine(upstream)
+		_, err = wrap(upstream)(runtime, t.Context(), decoded(&runtimeapi.CreateContainerRequest{Config: config}), nil)
 		return upstream
 	})
-	var runtime creator
-	_, err := create(&runtime, t.Context(), func(request any) error {
-		request.(*runtimeapi.CreateContainerRequest).Config = &runtimeapi.ContainerConfig{Linux: &runtimeapi.LinuxContainerConfig{
-			SecurityContext: &runtimeapi.LinuxContainerSecurityContext{MaskedPaths: []string{"/proc/kcore"}},
-		}}
-		return nil
-	}, nil)
+	return runtime, err
+}
+
+func TestMaskCommandLine(t *testing.T) {
+	runtime, err := create(t, maskCommandLine, &runtimeapi.ContainerConfig{Linux: &runtimeapi.LinuxContainerConfig{
+		SecurityContext: &runtimeapi.LinuxContainerSecurityContext{MaskedPaths: []string{"/proc/kcore"}},
+	}})
 	if want := []string{"/proc/kcore", "/proc/cmdline"}; err != nil || !slices.Equal(runtime.masked, want) {
 		t.Errorf("the runtime is to mask %q, %v; want %q", runtime.masked, err, want)
+	}
+}
+
+func TestRefuseNUL(t *testing.T) {
+	for want, config := range map[string]*runtimeapi.ContainerConfig{
+		"": {Envs: []*runtimeapi.KeyValue{{Key: "PIN", Value: []byte("12\n34")}}, Args: []string{"sell"}},
+		"the variable PIN has a NUL byte: mount binary data as a file": {Envs: []*runtimeapi.KeyValue{{Key: "PIN", Value: []byte("12\x0034")}}},
+		"the command has a NUL byte":                                   {Args: []string{"--pin", "12\x0034"}},
+	} {
+		if _, err := create(t, refuseNUL, config); status.Convert(err).Message() != want {
+			t.Errorf("CreateContainer(%v) = %v; want %q", config, err, want)
+		}
 	}
 }

@@ -59,8 +59,11 @@ func (w Watcher) watch(ctx context.Context) error {
 			return err
 		case e := <-exits:
 			var exit events.TaskExit
-			// runc ends with 255 when it cannot execute the program.
-			if proto.Unmarshal(e.Event.GetValue(), &exit) == nil && exit.ID == exit.ContainerID && exit.ExitStatus == 255 {
+			if proto.Unmarshal(e.Event.GetValue(), &exit) != nil || exit.ID != exit.ContainerID {
+				continue
+			}
+			// When they cannot execute the program, crun ends with 1, and runc with 255.
+			if exit.ExitStatus == 1 || exit.ExitStatus == 255 {
 				if err := w.explain(ctx, c, exit.ContainerID); err != nil {
 					w.Log.Warn("cannot tell whether a container failed for its architecture", "container", exit.ContainerID, "error", err)
 				}
