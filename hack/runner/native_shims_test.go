@@ -10,10 +10,11 @@ import (
 
 // TestNativeShims breaks shims that pods share. Replicas in other shims must go on, and the broken shim's must come back.
 func TestNativeShims(t *testing.T) {
-	lane.Long(t, 4, lane.Native)
+	lane.Long(t, 2, lane.Native)
 	f := newFleet(t, fleetSpec{name: "shop", address: "10.88.0.164"})
 	f.startAll()
 	m := f.machine("shop")
+	showsHealthy(t, m)
 	const (
 		shims    = `ps | awk '/[c]ontainerd-shim/ {print $1}'`
 		restarts = `kubectl get pods -l app=till -o jsonpath='{range .items[*]}{..ready} {..restartCount}{"\n"}{end}' | sort | uniq -c | xargs`
