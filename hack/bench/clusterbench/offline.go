@@ -26,13 +26,39 @@ const tills = `
     "while :; do /bin/busybox wget -q -T 1 -O - http://shop:8080 | /bin/busybox grep -q '%s' && echo sold; /bin/busybox sleep 1; done"]}]}}}}
 `
 
-// offline measures how soon two tills sell when they get power back and their only server is gone.
+// bystanders are further pods on all machines but one. It takes their number, that machine's name and the image.
+const bystanders = `
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: other}, spec: {replicas: %d, selector: {matchLabels: {app: other}}, template: {
+  metadata: {labels: {app: other}}, spec: {
+  affinity: {nodeAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [
+    {matchExpressions: [{key: kubernetes.io/hostname, operator: NotIn, values: [%s]}]}]}}},
+  containers: [{name: other, image: %q, imagePullPolicy: Never}]}}}}
+`
+
+// sellingPods is how many pods a sale needs: one on each till, and the Service's.
+const sellingPods = 3
+
+// offline measures how soon two tills sell when they get power back and their only server is gone, with few pods and ten times as many.
 func (r *run) offline(ctx context.Context) error {
 	r.notes = append(r.notes, "offline: the Service's pod is on one of the two tills, and the later till counts; vanilla's have its name in /etc/hosts")
-	return r.measureOutage(ctx, outage{
-		label: "offline", figure: "the only server is destroyed: power-on of the tills to a sale through a Service name",
-		roles: []role{server, agent, agent}, aim: offlineAim, limit: startLimit, open: r.openTills, strike: destroyServer,
-	})
+	for _, pods := range []int{sellingPods, 10 * sellingPods} {
+		open := func(ctx context.Context, c *cluster, o owner) error {
+			if err := o.apply(ctx, fmt.Sprintf(bystanders, pods-sellingPods, c.machines[0].name, r.Built.HelloTag)); err != nil {
+				return err
+			}
+			if err := o.run(ctx, "kubectl rollout status --timeout=5m deployment/other"); err != nil {
+				return err
+			}
+			return r.openTills(ctx, c, o)
+		}
+		if err := r.measureOutage(ctx, outage{
+			label: "offline", figure: fmt.Sprintf("the only server is destroyed, %d pods: power-on of the tills to a sale through a Service name", pods),
+			roles: []role{server, agent, agent}, aim: offlineAim, limit: startLimit, open: open, strike: destroyServer,
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (r *run) openTills(ctx context.Context, c *cluster, o owner) error {

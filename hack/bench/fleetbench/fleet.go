@@ -192,14 +192,24 @@ func (r *run) idle(ctx context.Context) error {
 	return errors.Join(errHub, errSite, errPlain)
 }
 
-// status times the command on the hub, with the start of its process, and the page from this machine.
+// status times commands on the hub, with the start of their process, and the page from this machine.
 func (r *run) status(ctx context.Context) error {
-	if err := r.median("cairnctl fleet status", func() error {
-		// The exit code 1 says that a site has a problem, as the real one may.
-		_, err := r.hub.Run(ctx, fmt.Sprintf("cairnctl fleet status | grep '^%d sites'", r.size+1))
-		return err
-	}); err != nil {
-		return err
+	for _, c := range []struct{ command, prints string }{
+		{"status", fmt.Sprintf("^%d sites", r.size+1)},
+		{"status -l region=r0", "shop-00000"},
+		{"status shop-00000", "till-1"},
+		{"status --output json", "shop-00000"},
+		{"rollout status release", "99.0.0"},
+		{"token create", "."},
+		{"token list", "."},
+	} {
+		if err := r.median("cairnctl fleet "+c.command, func() error {
+			// The exit code 1 says that a site has a problem, as the real one may.
+			_, err := r.hub.Run(ctx, fmt.Sprintf("cairnctl fleet %s | grep -c '%s'", c.command, c.prints))
+			return err
+		}); err != nil {
+			return fmt.Errorf("cairnctl fleet %s: %w", c.command, err)
+		}
 	}
 	return r.median("the page", func() error {
 		body, err := r.hub.api.API.Open(ctx, kubeclient.Request{Path: fleet.PagePath})
