@@ -45,22 +45,28 @@ type Placer struct {
 
 // Run puts the group into config, in place of any that the pod asks for, and calls start.
 func (p *Placer) Run(ctx context.Context, cri Sandboxes, config *runtimeapi.PodSandboxConfig, start func() error) error {
-	for again := false; ; again = true {
-		m, joined, err := p.enter(ctx, cri, workloadOf(config.GetMetadata()))
-		if err != nil {
-			return err
-		}
-		if config.Annotations == nil {
-			config.Annotations = map[string]string{}
-		}
-		config.Annotations[Annotation] = m.group
-		err = start()
-		p.leave(m)
-		// The shim may have ended with its last pod while this one joined. The kubelet would try again only after ten seconds.
-		if err == nil || again || !joined || !deserted(ctx, cri, m.group) {
-			return err
-		}
+	shimEnded, err := p.attempt(ctx, cri, config, start)
+	if shimEnded { // the kubelet would try again only after ten seconds
+		_, err = p.attempt(ctx, cri, config, start)
 	}
+	return err
+}
+
+// attempt starts a pod in one group. shimEnded says that it failed, and that the shim may have ended with its last pod while this one joined.
+func (p *Placer) attempt(ctx context.Context, cri Sandboxes, config *runtimeapi.PodSandboxConfig, start func() error) (shimEnded bool, err error) {
+	m, joined, err := p.enter(ctx, cri, workloadOf(config.GetMetadata()))
+	if err != nil {
+		return false, err
+	}
+	defer p.leave(m)
+	if config.Annotations == nil {
+		config.Annotations = map[string]string{}
+	}
+	config.Annotations[Annotation] = m.group
+	if err := start(); err != nil {
+		return joined && deserted(ctx, cri, m.group), err
+	}
+	return false, nil
 }
 
 // enter chooses a group for a pod of a workload. joined says that the group had members.
